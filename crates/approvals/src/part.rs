@@ -14,6 +14,7 @@ use bowline_part::{
 };
 use bowline_projection::{Leader, Projector, Settings};
 use bowline_runtime::{Checked, Shutdown};
+use bowline_store::continuity::CarriedTable;
 use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError, is_json};
 use bowline_types::{Limits, Secret, StoreId, StreamId, TenantId, Timestamp};
@@ -165,6 +166,10 @@ impl Part for ApprovalsPart {
         tables::MIGRATIONS.migrations
     }
 
+    fn carried_tables(&self) -> &'static [CarriedTable] {
+        CARRIED_TABLES
+    }
+
     fn key_files(&self) -> &'static [&'static str] {
         &[KEY_FILE]
     }
@@ -258,7 +263,7 @@ impl Part for ApprovalsPart {
                 register_action(desk, automation);
             }
             let sealed_columns = self.sealed_columns(dependencies, self.surroundings.secrets_key.as_ref())?;
-            return Ok(Built { sealed_columns, ..Built::default() });
+            return Ok(Built { sealed_columns, carry_over: carry_over(desk), ..Built::default() });
         }
         metrics::declare();
         let line = &dependencies.line;
@@ -297,6 +302,7 @@ impl Part for ApprovalsPart {
         };
         Ok(Built {
             routes: Some(at_gateway),
+            carry_over: carry_over(Some(desk.clone())),
             sealed_columns: self.sealed_columns(dependencies, Some(&secret))?,
             chapters: vec![Arc::new(ApprovalChapters(desk.clone()))],
             facts,

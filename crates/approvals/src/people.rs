@@ -85,6 +85,9 @@ pub(crate) struct Person {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mailbox: Option<Mailbox>,
     pub(crate) created_at: Timestamp,
+    /// Orders the person's states across restores. Absent until the first change by this release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) changed_at: Option<Timestamp>,
 }
 
 impl Person {

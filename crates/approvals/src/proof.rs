@@ -36,6 +36,10 @@ pub struct Proof {
     /// The anchors of those commitments on external chains, if any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub anchors: Vec<Anchored>,
+    /// The signed records of the restores that concern the approval, if any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub restores: Vec<Box<RawValue>>,
     /// The keys of the sequencers that signed the receipts, by version.
     #[schema(value_type = BTreeMap<String, String>)]
     pub sequencer_keys: BTreeMap<u32, AgentPublicKey>,

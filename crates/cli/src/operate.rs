@@ -9,6 +9,7 @@ mod doctor;
 mod member;
 mod migrate;
 pub(crate) mod refusals;
+mod rewind;
 pub(crate) mod serve;
 mod top;
 mod upgrade;
@@ -34,6 +35,9 @@ pub(crate) enum Command {
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Show or accept a loss of data after a restore or failover
+    #[command(subcommand)]
+    Rewind(rewind::Command),
     /// Diagnose a node and its database, with evidence and a fix for each problem
     Doctor(doctor::Options),
     /// Show live node activity: rates, latencies, queues, streams, chains, breakers
@@ -49,6 +53,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Migrate(options) => block_on(migrate::run(context, options)),
         Command::Upgrade(what) => block_on(upgrade::run(context, what)),
         Command::Backup(what) => block_on(backup::run(context, what)),
+        Command::Rewind(what) => block_on(rewind::run(context, what)),
         Command::Doctor(options) => block_on(doctor::run(context, options)),
         Command::Top(options) => block_on(top::run(context, options)),
         Command::Admin(options) => admin::run(context, options),

@@ -7,6 +7,7 @@
 pub(crate) mod anchor;
 pub(crate) mod bundle;
 pub(crate) mod export;
+mod files;
 pub(crate) mod pins;
 mod proof;
 mod receipt;
@@ -44,6 +45,8 @@ pub(crate) enum Command {
     Approval(crate::approvals::verify::Options),
     /// Check a file from `bowline prove`, and print its story
     Bundle(bundle::Options),
+    /// Check several files together, and detect forks and superseded events
+    Files(files::Options),
     /// Check an event's inclusion proof against a Merkle root
     Proof(proof::Options),
     /// Check that a sequencer signed an event's number and time
@@ -64,6 +67,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         #[cfg(feature = "approvals")]
         Command::Approval(options) => crate::approvals::verify::run(context, options),
         Command::Bundle(options) => bundle::run(context, options),
+        Command::Files(options) => files::run(context, options),
         Command::Proof(options) => proof::run(context, options),
         Command::Receipt(options) => receipt::run(context, options),
         #[cfg(feature = "chain")]

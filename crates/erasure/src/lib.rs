@@ -7,6 +7,7 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod carry;
 mod compaction;
 mod config;
 mod part;

@@ -11,8 +11,10 @@ use bowline_causation::Automation;
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
 use bowline_runtime::{Check, Checked, Fact, Finding};
+use bowline_store::continuity::CarriedTable;
 
 use crate::Config;
+use crate::carry::{self, ErasureCarrier};
 use crate::reconciler::Reconciler;
 use crate::responses::ErasureHealth;
 use crate::routes::routes;
@@ -52,6 +54,10 @@ impl Part for ErasurePart {
         )
     }
 
+    fn carried_tables(&self) -> &'static [CarriedTable] {
+        carry::TABLES
+    }
+
     fn checks(&self) -> Vec<CheckName> {
         bowline_part::names(CHECKS)
     }
@@ -75,6 +81,7 @@ impl Part for ErasurePart {
             Arc::new(Reconciler::new(automation.clone(), self.archiver.take()?, self.config.clone()));
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(Arc::clone(&reconciler))),
+            carry_over: Some(Arc::new(ErasureCarrier(Arc::clone(&reconciler)))),
             start: Box::new(move |tasks| {
                 let shutdown = tasks.followers.shutdown().clone();
                 tasks.followers.spawn(NAME, async move {

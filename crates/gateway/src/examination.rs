@@ -151,7 +151,10 @@ struct Inside {
 
 impl Inside {
     fn new(api: &Api, node: &NodeFacts, caller: &Parts) -> Self {
-        let own = Router::new().route("/api/v1/node-keys", get(node_keys::states)).with_state(api.clone());
+        let own = Router::new()
+            .route("/api/v1/node-keys", get(node_keys::states))
+            .route("/api/v1/rewinds", get(crate::routes::rewinds::status))
+            .with_state(api.clone());
         let routes = api.examination.routes.iter().cloned().fold(own, Router::merge);
         let mut headers = caller.headers.clone();
         for name in DROPPED_HEADERS {

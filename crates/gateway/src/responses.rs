@@ -15,6 +15,7 @@ pub use crate::routes::dead_letters::{DeadLetterAnswer, DeadLetterPage, RetriedL
 pub use crate::routes::explain::Explanation;
 pub use crate::routes::health::ProcessStatus;
 pub use crate::routes::node_keys::{NodeKeyRotation, NodeKeyState, NodeKeys};
+pub use crate::routes::rewinds::{LogEpoch, LostEvents, RewindStatus};
 pub use crate::routes::schemas::{SchemaList, ValidateAnswer, ValidateError};
 pub use crate::routes::upgrade::{RollbackTarget, UpgradeNode, UpgradeStatus};
 

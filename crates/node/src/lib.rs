@@ -11,6 +11,7 @@ pub mod checks;
 #[cfg(feature = "agents")]
 mod cluster;
 mod config;
+mod continuity;
 mod data;
 mod disk;
 #[cfg(feature = "approvals")]

@@ -6,6 +6,7 @@ pub(crate) const DISK_FREE: &str = "bowline_disk_free_bytes";
 pub(crate) const DISK_BALLAST: &str = "bowline_disk_ballast_bytes";
 pub(crate) const BACKUP_OVERDUE: &str = "bowline_backup_overdue";
 pub(crate) const READ_ONLY: &str = "bowline_read_only";
+pub(crate) const REWIND_HALTED: &str = "bowline_rewind_halted";
 pub(crate) const OLDEST_STATEMENT: &str = "bowline_store_oldest_statement_seconds";
 pub(crate) const FIGURES_READ: &str = "bowline_store_figures_timestamp_seconds";
 

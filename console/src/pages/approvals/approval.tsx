@@ -94,6 +94,12 @@ export const approval = actorPage({
               The workflow does not say whether this state is an approval. Do not treat the request as approved.
             </p>
           )}
+          {found.restoredAt && (
+            <p class="problem">
+              The database was restored (<Time at={found.restoredAt} />
+              ). This request may already have been decided and acted on. Check that before you decide.
+            </p>
+          )}
           {found.blockedReason && (
             <p class="problem">
               Nobody can approve this request: <Sentence text={found.blockedReason} />. An administrator can reassign or cancel

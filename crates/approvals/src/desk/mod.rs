@@ -6,6 +6,7 @@
 
 mod acts;
 mod blocked;
+mod carry;
 mod countersigned;
 mod delegations;
 mod documents;
@@ -46,6 +47,7 @@ use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
 
+pub(crate) use self::carry::{CARRIED_TABLES, PeopleCarrier};
 pub(crate) use self::lists::{Filter, Match, TextQuery};
 pub(crate) use self::messages::Messages;
 pub(crate) use self::native::StartApproval;

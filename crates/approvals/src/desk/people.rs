@@ -121,6 +121,7 @@ impl Desk {
             invitation: None,
             mailbox: None,
             created_at: self.now(),
+            changed_at: None,
         };
         let event = PersonRecord::new(&by.actor, person.named(), Deed::Added { roles: person.roles.clone() });
         lock.save(&person, Some(PersonRecord { details, ..event })).await?;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_store::{Engine, Lease};
-use bowline_types::{AgentId, TenantId};
+use bowline_types::{AgentId, TenantId, Timestamp};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use uuid::Uuid;
 
@@ -88,6 +88,10 @@ impl PeopleLock {
     pub(super) async fn save(mut self, person: &Person, event: Option<PersonRecord>) -> Result<(), Refusal> {
         self.desk.require_person_support(person).await?;
         let previous: Option<Person> = self.loaded.as_deref().map(parse).transpose()?;
+        // Later than every earlier state, including lost ones, even if clocks differ.
+        let earlier = person.changed_at.max(self.desk.restored_at());
+        let changed_at = Some(self.desk.now()).max(earlier.map(|at| Timestamp::from_micros(at.micros() + 1)));
+        let person = &Person { changed_at, ..person.clone() };
         let row = PersonRow {
             tenant_id: self.tenant_id,
             id: person.id,

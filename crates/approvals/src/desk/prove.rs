@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use bowline_causation::restores;
 use bowline_line::{CommitError, CommitRange, ProofAnswer, ProveError, event_json};
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
 use bowline_types::{Code, StreamId};
@@ -61,13 +62,16 @@ impl Desk {
             .filter_map(|key| Some((key.key_version, AgentPublicKey::from_bytes(&key.public_key).ok()?)));
         let mut unread = events.iter().skip(usize::try_from(instance.version).unwrap_or(usize::MAX));
         let instance = unread.try_fold(instance, |instance, event| Instance::fold(id, Some(instance), event));
-        let version = instance.map_or(1, |instance| instance.proof_format());
+        let restores = restores::concerning(self.line().store.as_ref(), &events).await?;
+        let version =
+            if restores.is_empty() { instance.map_or(1, |instance| instance.proof_format()) } else { 3 };
         Ok(Proof {
             format: format!("{FORMAT_PREFIX}{version}"),
             approval_id: id,
             events: proven,
             commitments: commitments.into_values().collect(),
             anchors,
+            restores,
             sequencer_keys: keys.collect(),
         })
     }

@@ -102,6 +102,10 @@ pub struct Approval {
     /// Reasons to doubt a result that an earlier release accepted. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub concerns: Vec<String>,
+    /// The time of a restore that may have removed decisions on this open request. Reported in reads and lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub restored_at: Option<Timestamp>,
 }
 
 /// The state of an approval.
@@ -148,6 +152,11 @@ impl Approval {
         Self { blocked_reason: blocked_reason.or(self.blocked_reason), ..self }
     }
 
+    pub(super) fn with_restore(self, at: Option<Timestamp>) -> Self {
+        let is_open = ["DRAFT", "PENDING_APPROVAL", "ESCALATED"].contains(&self.status.as_str());
+        Self { restored_at: at.filter(|at| is_open && self.created_at < *at), ..self }
+    }
+
     /// The approval as an item of the caller's lists.
     pub(super) fn of(caller: &Caller, instance: Instance) -> Self {
         let (status, due_at) = (instance.status(), instance.due_at());
@@ -164,6 +173,7 @@ impl Approval {
             blocked_reason: instance.hold().map(|hold| hold.to_string()),
             concerns: instance.concerns(),
             reassigned_to: instance.reassigned_to,
+            restored_at: None,
             fields: None,
             summary: None,
             seats: Vec::new(),

@@ -101,7 +101,14 @@ async fn one(
     let instance = desk.instance(&caller, id).await?;
     let blocked_reason = desk.blocked_reason(caller.tenant_id, &instance).await?;
     let etag = [(header::ETAG, format!("\"{}\"", instance.version))];
-    Ok((etag, done(Approval::detailed(&caller, instance).with_blocked_reason(blocked_reason))))
+    Ok((
+        etag,
+        done(
+            Approval::detailed(&caller, instance)
+                .with_blocked_reason(blocked_reason)
+                .with_restore(desk.restored_at()),
+        ),
+    ))
 }
 
 /// The transitions that the caller may take now.

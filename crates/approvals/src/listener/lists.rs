@@ -90,10 +90,13 @@ async fn find(
     filter: Filter,
 ) -> Answer {
     let (found, before) = place.instances((desk, caller), listing, filter).await?;
-    let caller = caller.clone();
+    let (caller, restored_at) = (caller.clone(), desk.restored_at());
     // Every transition of every approval is checked, for the caller and for each person whom the caller stands in for.
-    let show =
-        move |item: Match| Approval::of(&caller, item.instance).with_blocked_reason(item.blocked_reason);
+    let show = move |item: Match| {
+        Approval::of(&caller, item.instance)
+            .with_blocked_reason(item.blocked_reason)
+            .with_restore(restored_at)
+    };
     let shown = move || found.into_iter().map(show).collect::<Vec<_>>();
     let shown =
         compute(shown).await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;

@@ -7,7 +7,7 @@ mod sqlite;
 
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Engine, Lease, StoreError, TxConnection, reading};
+use bowline_store::{Engine, Lease, StoreError, TxConnection, reading, writing};
 use bowline_types::{AgentId, TenantId};
 
 use super::messages::RECEIVERS;
@@ -56,6 +56,11 @@ pub(crate) async fn page(
     limit: usize,
 ) -> Result<Vec<String>, StoreError> {
     reading!(engine, page(tenant_id, (&key, id), limit))
+}
+
+/// Ends everyone's sessions. The node's own rows stay, because they mark used wallet challenges.
+pub(crate) async fn end_all_sessions(engine: &Engine) -> Result<(), StoreError> {
+    writing!(engine, end_sessions_except(crate::entity::NODE_AGENT))
 }
 
 /// Writes the row and, if requested, ends the person's sessions, atomically. Returns `false` if the row has changed.

@@ -132,6 +132,11 @@ pub(super) fn instance(data: Approval) -> Result<(), Failure> {
         ("you may", joined(transitions)),
     ];
     output::fields(lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
+    if let Some(at) = data.restored_at {
+        output::line(&format!(
+            "warning: the database was restored at {at}; this request may already have been decided and acted on"
+        ))?;
+    }
     data.concerns.iter().try_for_each(|concern| output::line(&format!("warning: {}", whole(concern))))?;
     let seats = data.seats.iter().filter(|_| data.seats.len() > 1).map(|seat| {
         let mark = if seat.is_reassigned { ", with stand-ins" } else { "" };

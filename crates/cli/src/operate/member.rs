@@ -3,13 +3,13 @@
 //! A restart replaces the process image and keeps the process ID, so it needs no supervisor and does not disturb one.
 
 use std::env;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bowline_coordinator::{Error, releases, standby};
 use bowline_node::{Config, DataFolder};
 
+use super::serve::{execute, installed_program};
 use crate::terminal::exit::Failure;
 
 /// With these variables, the installed program tells a downloaded release its version and the way back.
@@ -26,8 +26,7 @@ impl Program {
             config.cluster.process.release = Some(release);
             return Ok((config, Self(installed.into())));
         }
-        let installed =
-            env::current_exe().unwrap_or_else(|_| env::args_os().next().unwrap_or_default().into());
+        let installed = installed_program();
         match releases::launch(&config.data).map_err(|error| Failure::usage(error.to_string()))? {
             Some((version, program)) => {
                 tracing::info!(component = "cluster", version, "Starting the downloaded release");
@@ -42,12 +41,6 @@ impl Program {
     pub(super) fn restart(self) -> Failure {
         execute(Command::new(self.0).env_remove(RELEASE).env_remove(INSTALLED))
     }
-}
-
-fn execute(command: &mut Command) -> Failure {
-    let mut arguments = env::args_os();
-    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
-    Failure::usage(format!("cannot execute {}: {error}", command.get_program().display()))
 }
 
 /// Returns once the member is not stopped.

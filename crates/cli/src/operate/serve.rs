@@ -3,8 +3,11 @@
 //! It connects settings and signals; the node itself is in its own crate. Where log lines are JSON, nothing else goes to stderr:
 //! a collector reads it line by line.
 
+use std::env;
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use bowline_node::{Config, Error, LogConfig, LogStyle, Node, Role, Roles};
 use bowline_runtime::LogFormat;
@@ -148,6 +151,8 @@ pub(crate) async fn start(config: Config, refused: impl FnOnce(Error) -> Failure
 async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
     #[cfg(feature = "agents")]
     let (config, program) = super::member::Program::launch(config)?;
+    #[cfg(not(feature = "agents"))]
+    let program = installed_program();
     let style = config.log.format;
     for name in Config::unserved() {
         tracing::warn!(
@@ -218,12 +223,25 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
         if let Err(error) = &ended {
             tracing::warn!(component = "node", %error, "Shutdown before the restart was incomplete");
         }
-        tracing::info!(component = "node", "Restarting at the request of the cluster");
+        tracing::info!(component = "node", "Restarting");
         #[cfg(feature = "agents")]
         return Err(program.restart());
+        #[cfg(not(feature = "agents"))]
+        return Err(execute(&mut Command::new(program)));
     }
     ended.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;
     Ok(Exit::Done)
+}
+
+pub(super) fn installed_program() -> PathBuf {
+    env::current_exe().unwrap_or_else(|_| env::args_os().next().unwrap_or_default().into())
+}
+
+/// Replaces this process, with the same arguments. Returns only if that fails.
+pub(super) fn execute(command: &mut Command) -> Failure {
+    let mut arguments = env::args_os();
+    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    Failure::usage(format!("cannot execute {}: {error}", command.get_program().display()))
 }
 
 /// Gives back what only the start needs, which is more than an idle node uses.

@@ -27,7 +27,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Blockchain", &["chain", "accumulate-simulator", "chains", "indexer", "census", "casper"]),
     ("Agent", &["agent", "message", "cluster"]),
     ("Access", &["keys", "api-keys", "encryption", "audit-log"]),
-    ("Maintenance", &["doctor", "top", "explain", "backup", "archive", "holds", "compact", "admin", "bench"]),
+    (
+        "Maintenance",
+        &["doctor", "top", "explain", "backup", "rewind", "archive", "holds", "compact", "admin", "bench"],
+    ),
     ("Shell", &["completions", "man"]),
 ];
 

@@ -26,6 +26,7 @@ on_both! {
         archival_survives_kills,
         an_archived_event_that_was_sequenced_again_is_a_fault,
         erasures_that_a_restore_lost_are_named_and_can_be_repeated,
+        erasures_of_archived_events_are_carried_over,
         files_that_a_restore_left_behind_are_reported,
         a_late_consumer_lags_and_reads_from_the_archive,
         a_chain_runs_and_rebuilds_with_archived_blocks,
@@ -170,7 +171,7 @@ async fn archival_survives_kills(site: Arc<TestSite>) {
     site.assert_clean("data", 1).await;
 }
 
-/// Backs up the store, runs `commands`, and returns a node on the restored backup.
+/// Backs up the store, runs `commands`, and returns a node on the restored backup, with nothing to carry over.
 async fn undone_by_restore(site: &TestSite, node: Node, spec: &Spec, commands: &[&str]) -> Node {
     let person = Person::with_key(site, &node, ADMIN_KEY);
     let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
@@ -180,6 +181,8 @@ async fn undone_by_restore(site: &TestSite, node: Node, spec: &Spec, commands: &
     }
     stop(node).await;
     person.asks(&format!("backup restore --replace --destination backups {database}")).await;
+    fs::remove_dir_all(site.path("data/continuity")).unwrap();
+    site.execute_past("data", "DELETE FROM continuity_entries WHERE kind <> 'restored'").await;
     spec.start().await
 }
 
@@ -209,6 +212,35 @@ async fn erasures_that_a_restore_lost_are_named_and_can_be_repeated(site: Arc<Te
     assert!(person.types("doctor --check erasures").await.must(1).stdout.contains("event 5 of stream"));
 
     person.asks(&erase(&author, "5")).await;
+    until(async || api.get("/api/v1/erasures/health").await.json()["pending"] == 0).await;
+    person.asks("archive verify").await;
+    site.write("export.ndjson", api.get(&author.path("export", "")).await.text);
+    let report =
+        person.asks(&format!("verify export export.ndjson --sequencer-key {}", pin.as_str().unwrap())).await;
+    assert_eq!(report["erasure_count"], 2);
+}
+
+async fn erasures_of_archived_events_are_carried_over(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&settings(&site, 0).to_string());
+    let node = spec.start().await;
+    let (person, (author, _)) = (Person::with_key(&site, &node, ADMIN_KEY), committed(&node, 9).await);
+    let pin = person.asks("keys sequencer").await["keys"][0]["public_key"].take();
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    let create = format!("backup create --destination backups {database}");
+    for command in [
+        &policy(&author),
+        "archive run",
+        &create,
+        &erase(&author, "2"),
+        "keys rotate-sequencer",
+        &erase(&author, "5"),
+    ] {
+        person.asks(command).await;
+    }
+    stop(node).await;
+    person.asks(&format!("backup restore --replace --destination backups {database}")).await;
+    let node = spec.start().await;
+    let (api, person) = (node.api(), Person::with_key(&site, &node, ADMIN_KEY));
     until(async || api.get("/api/v1/erasures/health").await.json()["pending"] == 0).await;
     person.asks("archive verify").await;
     site.write("export.ndjson", api.get(&author.path("export", "")).await.text);

@@ -197,7 +197,9 @@ mod of_casper;
 mod of_chain;
 mod of_cluster;
 mod of_compatibility;
+mod rewinds;
 mod rotation;
+mod shared_database;
 mod whole_product;
 
 on_both! {

@@ -218,6 +218,7 @@ impl Tenant {
             ("POST", "/api/v1/erasures") => {
                 json!({"event_id": self.event_id, "reason": "a test", "dry_run": true})
             }
+            ("POST", "/api/v1/rewinds/accept") => json!({ "epoch": tenant_id }),
             ("POST", "/api/v1/holds") => {
                 json!({"entity_type": "order", "entity_id": "held", "reason": "a test"})
             }

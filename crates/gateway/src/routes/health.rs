@@ -62,6 +62,7 @@ pub(super) async fn health_v1(State(api): State<Api>) -> Response {
             Ok(Ok(())) => DatabaseState::Writable,
             Ok(Err(StoreError::ReadOnly(_))) => DatabaseState::RefusesWrites,
             Ok(Err(StoreError::SchemaChanged)) => DatabaseState::IncompatibleSchema,
+            Ok(Err(StoreError::Rewound)) => DatabaseState::Rewound,
             Ok(Err(_)) | Err(_) => DatabaseState::Away,
         }
     };
@@ -121,6 +122,9 @@ pub(super) async fn ready(State(api): State<Api>) -> Response {
     if database == DatabaseState::IncompatibleSchema {
         failing.push("schema");
     }
+    if database == DatabaseState::Rewound {
+        failing.push("rewind");
+    }
     if api.line.store.gate().map_or(Room::Enough, WriteGate::room) != Room::Enough
         || facts::has_failed_sync(&api.facts)
     {
@@ -152,6 +156,8 @@ pub(super) enum DatabaseState {
     RefusesWrites,
     /// This binary cannot use its schema.
     IncompatibleSchema,
+    /// It has lost acknowledged data.
+    Rewound,
     /// It does not answer.
     Away,
 }
@@ -170,6 +176,7 @@ impl DatabaseState {
                 Self::Away
             }
             StoreError::SchemaChanged => Self::IncompatibleSchema,
+            StoreError::Rewound => Self::Rewound,
             error => {
                 tracing::warn!(component = "api", %error, "Database answers and takes no writes");
                 Self::RefusesWrites
@@ -180,7 +187,7 @@ impl DatabaseState {
     const fn word(self) -> &'static str {
         match self {
             Self::Writable => "connected",
-            Self::RefusesWrites | Self::IncompatibleSchema => "refuses_writes",
+            Self::RefusesWrites | Self::IncompatibleSchema | Self::Rewound => "refuses_writes",
             Self::Away => "disconnected",
         }
     }
@@ -195,7 +202,7 @@ struct Readiness {
     database: &'static str,
     engine: &'static str,
     response_time_ms: u64,
-    /// The reasons why requests can't be served: `database`, `schema`, `disk`, `cluster`, `draining`.
+    /// The reasons why requests can't be served: `database`, `schema`, `rewind`, `disk`, `cluster`, `draining`.
     failing: Vec<&'static str>,
     /// Other halted work, each as `NAME: cause`.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -33,6 +33,7 @@ pub(crate) mod node_keys;
 mod possession;
 mod proofs;
 mod refusal;
+pub(crate) mod rewinds;
 mod schema_pages;
 pub(crate) mod schemas;
 mod session;
@@ -121,6 +122,8 @@ fn line() -> Routes<Api> {
         .with(routes!(settings::show))
         .with(routes!(backups::list, backups::create))
         .with(routes!(backups::verify))
+        .with(routes!(rewinds::status))
+        .with(routes!(rewinds::accept))
         .with(routes!(upgrade::status))
         .with(routes!(upgrade::finalize))
 }

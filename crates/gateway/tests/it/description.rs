@@ -22,7 +22,7 @@ fn every_schema_that_is_named_is_there() {
 }
 
 /// The gateway's own paths: what a node serves that was built without parts.
-const PATHS_OF_THE_LINE: [&str; 65] = [
+const PATHS_OF_THE_LINE: [&str; 67] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",
@@ -46,6 +46,8 @@ const PATHS_OF_THE_LINE: [&str; 65] = [
     "/api/v1/head",
     "/api/v1/health",
     "/api/v1/node-keys",
+    "/api/v1/rewinds",
+    "/api/v1/rewinds/accept",
     "/api/v1/schemas",
     "/api/v1/schemas/event-type/{event_type}",
     "/api/v1/schemas/event-type/{event_type}/latest",

@@ -18,6 +18,7 @@ mod successions;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use bowline_store::continuity::epochs;
 use bowline_store::{CommitmentTrace, EventTrace, Snapshot, SourceBreak, StoreError, StreamTrace, archive};
 use bowline_types::{StreamId, Timestamp};
 use rayon::prelude::*;
@@ -117,6 +118,10 @@ pub async fn audit(
     audit.cursors(&streams).await?;
     audit.sources().await?;
     audit.successions().await?;
+    if epochs::status_in(audit.snapshot).await?.is_halted() {
+        let found = "a loss that halts all nodes; see `bowline rewind status`";
+        audit.report.findings.add(Finding::new(FindingKind::Part("rewind"), "all acknowledged data", found));
+    }
     audit.report.findings.sort();
     Ok(audit.report)
 }

@@ -12,9 +12,10 @@ use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use bowline_store::continuity::inbox;
 use bowline_store::{
-    KeyEnds, PostgresRestore, RestoreObstacle, RestoreTarget, Snapshot, StoreError, carry_sqlite_key_ends,
-    fold_sqlite_log, sqlite_companions,
+    KeyEnds, PostgresInspector, PostgresRestore, RestoreObstacle, RestoreTarget, Snapshot, SqliteInspector,
+    StoreError, carry_sqlite_key_ends, fold_sqlite_log, sqlite_companions,
 };
 use bowline_types::{Secret, Timestamp};
 
@@ -27,6 +28,7 @@ use super::verify::{Meter, compare_streams, judge, load, open_migrated, unpack};
 use super::{BackupError, BackupId, Destination, FileRole, Manifest, Progress, keep};
 use crate::audit::{AuditReport, AuditScope, Findings};
 use crate::config::application_names;
+use crate::continuity::read_replaced_store;
 use crate::data::DataFolder;
 use crate::parts::schema;
 
@@ -113,6 +115,8 @@ pub struct Restored {
     pub aside: Option<String>,
     /// The results for revocations that were made after the backup.
     pub key_ends: KeyEnds,
+    /// Why the replaced store's other restrictions could not all be read.
+    pub carry_over_problem: Option<String>,
     /// Key files that were put into the data folder.
     pub keys: Vec<String>,
     /// Key files of the data folder that were kept although they differ from the backup's.
@@ -228,6 +232,9 @@ impl RestoreJob<'_> {
             true => carry_sqlite_key_ends(&live, &new.0, options.now)?,
             false => KeyEnds::NoStore,
         };
+        let replaced = if live.exists() { Some(SqliteInspector::open(&live, schema()).await) } else { None };
+        let (entries, carry_over_problem) = Box::pin(read_replaced_store(replaced)).await?;
+        inbox::fill_sqlite(new.0.clone(), &entries).await?;
         let swapped = self.swap(&live, &new.0).await;
         if !new.0.exists() {
             staged.iter_mut().for_each(Staged::keep);
@@ -242,6 +249,7 @@ impl RestoreJob<'_> {
             missing,
             aside,
             key_ends,
+            carry_over_problem,
             keys,
             differing_keys,
             parts,
@@ -333,7 +341,7 @@ impl RestoreJob<'_> {
             Box::pin(settle::<BackupError>(folder, Some(&url))).await?;
             self.refuse_taken(options, None)?;
         }
-        let mut restore = PostgresRestore::begin(target).await?;
+        let mut restore = PostgresRestore::begin(target.clone()).await?;
         refuse(restore.obstacle(options.replace).await?)?;
         load(self.destination, &self.manifest, &mut restore, meter).await?;
         let (mut staged, in_files) = Box::pin(self.stage(options, meter)).await?;
@@ -348,6 +356,13 @@ impl RestoreJob<'_> {
         self.done(RestoreStep::KeysPlaced)?;
         refuse(restore.obstacle(options.replace).await?)?;
         let key_ends = restore.carry_key_ends().await?;
+        let replaced = if key_ends == KeyEnds::NoStore {
+            None
+        } else {
+            Some(PostgresInspector::connect(&target.url, schema()).await)
+        };
+        let (entries, carry_over_problem) = Box::pin(read_replaced_store(replaced)).await?;
+        inbox::fill_postgres(&mut restore, &entries).await?;
         // The database tells whether the restore took place, even if its answer is lost.
         staged.iter_mut().for_each(Staged::keep);
         let aside = restore.publish().await?;
@@ -360,6 +375,7 @@ impl RestoreJob<'_> {
             missing,
             aside: aside.map(|name| format!("schema {name}")),
             key_ends,
+            carry_over_problem,
             keys,
             differing_keys,
             parts,

@@ -58,7 +58,8 @@ pub struct Assembly {
     roles: Roles,
     store: Arc<dyn LineStore>,
     handle: bowline_line::Handle,
-    line: bowline_line::Service,
+    /// `None` once it runs.
+    line: Option<bowline_line::Service>,
     /// The parts, each with the role of a process in which its tasks run.
     parts: Vec<(Role, Built)>,
     figures: FiguresReader,
@@ -117,7 +118,10 @@ impl Assembly {
             serves: if roles.has(Role::GATEWAY) { Serves::Everything } else { Serves::VitalSigns },
         };
         let tasks = Tasks::new(Shutdown::new());
-        Ok((Self { roles, store, handle, line, parts: built, figures, drain, tasks, registry }, gateway))
+        Ok((
+            Self { roles, store, handle, line: Some(line), parts: built, figures, drain, tasks, registry },
+            gateway,
+        ))
     }
 
     /// The roles of this process.
@@ -135,6 +139,14 @@ impl Assembly {
         self.parts.iter().flat_map(|(_, part)| part.sealed_columns.clone()).collect()
     }
 
+    /// Starts the line's own tasks, which the returned handlers need in order to append.
+    pub(super) fn start_line(&mut self) -> Vec<Arc<dyn bowline_part::CarryOver>> {
+        if let Some(line) = self.line.take() {
+            line.spawn(&self.tasks);
+        }
+        self.parts.iter_mut().filter_map(|(_, part)| part.carry_over.take()).collect()
+    }
+
     /// The tasks that end after the last request, for what the process adds to them.
     pub(super) fn tasks(&self) -> &Tasks {
         &self.tasks
@@ -147,17 +159,18 @@ impl Assembly {
     /// # Errors
     /// A task that failed, or connections that did not end in time.
     pub async fn run<S>(
-        self,
+        mut self,
         serve: impl FnOnce(Shutdown) -> S + Send,
         stop: impl Future<Output = ()> + Send,
     ) -> Result<(), Error>
     where
         S: Future<Output = Result<(), bowline_http::Error>> + Send,
     {
-        let Self { roles, store, handle: _, line, parts, figures, drain, tasks, registry: _registry } = self;
+        self.start_line();
+        let Self { roles, store, handle: _, line: _, parts, figures, drain, tasks, registry: _registry } =
+            self;
         let grace = parts.iter().map(|(_, part)| part.grace).fold(TASKS_GRACE, Duration::max);
         let followers = Tasks::new(Shutdown::new());
-        line.spawn(&tasks);
         tasks.spawn("figures", figures.run(tasks.shutdown().clone()));
         let of_parts = PartTasks { followers: followers.clone(), servants: tasks.clone() };
         for (role, part) in parts {

@@ -19,6 +19,7 @@ use super::rotation::Rotator;
 use super::{Assembly, Error, Host, Node, Watches};
 use crate::backup::{BackgroundBackups, BackupSource, HandOver, PartFiles, settle};
 use crate::config::{Config, ConfigError};
+use crate::continuity::Continuity;
 use crate::data::{DataError, DataFolder};
 use crate::disk::DiskWatch;
 use crate::parts;
@@ -65,8 +66,6 @@ impl Node {
         warn_of_lost_store(&data, &applied);
         // This comes before any part opens its files.
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
-        #[cfg(feature = "chain")]
-        Box::pin(follow_restore(&config)).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
         disk.activate();
         if config.api.auth.bootstrap_admin_api_key.is_none() {
@@ -79,6 +78,10 @@ impl Node {
             .map_err(|error| ConfigError::Problems(vec![error.to_string()]))?;
         #[cfg(not(feature = "agents"))]
         let clustering = parts::Clustering::default();
+        let continuity =
+            Box::pin(Continuity::open(data.path(), Arc::clone(&store), Arc::clone(&clock))).await?;
+        #[cfg(feature = "chain")]
+        Box::pin(follow_restore(&config, continuity.accepted_loss())).await?;
         let (keyring, sequencer) = Box::pin(Keyring::open(&data, &config, &store.engine())).await?;
         // After the administrator's key is known: parts with listeners of their own take it.
         let parts = Arc::new(parts::compose(&config, parts::Network::default(), clustering));
@@ -104,7 +107,7 @@ impl Node {
                 redis: None,
             })),
         };
-        let (assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;
+        let (mut assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;
         let (line, columns) = (assembly.line().clone(), assembly.sealed_columns());
         let rotator = Box::pin(Rotator::start(keyring, line, columns, &config)).await?;
         surface.parts.key_rotator = Some(Arc::clone(&rotator) as _);
@@ -112,9 +115,12 @@ impl Node {
         surface.parts.backups = backups.map(|backups| Arc::new(backups) as _);
         surface.parts.settings = config.shown();
         let gateway = bowline_gateway::Service::build(config.api, surface).await?;
+        let carriers = assembly.start_line();
+        let continuity =
+            Box::pin(continuity.finish(assembly.line().clone(), carriers, restart.clone())).await?;
         let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
         let handover = HandOver::new(parts, config.data, free_min);
-        let watches = Watches { disk, traces, process, handover, schedule, rotator };
+        let watches = Watches { disk, traces, process, handover, schedule, rotator, continuity };
         Ok(Self {
             data,
             assembly,
@@ -126,12 +132,19 @@ impl Node {
     }
 }
 
-/// A restore replaces the chain's files only on the node that runs it.
+/// A restore replaces the chain's files only on the node that runs it, and other losses replace none.
 #[cfg(feature = "chain")]
-async fn follow_restore(config: &Config) -> Result<(), Error> {
+async fn follow_restore(
+    config: &Config,
+    loss: Option<&bowline_store::continuity::Epoch>,
+) -> Result<(), Error> {
     let runs_chain = config.chain.id.is_some() && config.roles.words().contains(&"chain");
     let Some(url) = config.store.url.as_ref().filter(|_| runs_chain) else { return Ok(()) };
-    let (label, path) = (bowline_store::restored_by(url.reveal()).await?, config.data.join("chain"));
+    let label = match loss.filter(|loss| loss.cause != bowline_store::continuity::epochs::Cause::Restore) {
+        Some(loss) => Some(loss.id.to_string()),
+        None => bowline_store::restored_by(url.reveal()).await?,
+    };
+    let path = config.data.join("chain");
     Ok(bowline_chain::follow_restore(&path, label.as_deref())
         .map_err(|cause| DataError::Io { path, cause })?)
 }

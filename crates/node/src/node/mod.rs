@@ -21,6 +21,7 @@ pub use self::error::Error;
 use self::rotation::Rotator;
 use crate::backup::HandOver;
 use crate::config::Roles;
+use crate::continuity::ContinuityWatch;
 use crate::data::DataFolder;
 use crate::disk::DiskWatch;
 use crate::process::ProcessMetrics;
@@ -49,6 +50,7 @@ struct Watches {
     handover: HandOver,
     schedule: Option<crate::backup::BackupSchedule>,
     rotator: Arc<Rotator>,
+    continuity: ContinuityWatch,
 }
 
 impl Node {
@@ -62,7 +64,7 @@ impl Node {
         self.assembly.roles()
     }
 
-    /// Begins when the cluster asks this member to restart. The caller then stops the node and starts the program again.
+    /// Begins when the cluster or a rewind needs a restart. The caller then stops the node and starts the program again.
     pub fn restart_request(&self) -> Shutdown {
         self.restart.clone()
     }
@@ -80,9 +82,11 @@ impl Node {
     /// A task that failed, or connections that did not end in time.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<(), Error> {
         let Self { data, assembly, gateway, watches, drain_time, .. } = self;
+        let last_sync = watches.continuity.last_sync();
         watches.spawn(assembly.tasks());
         // On the heap, since it holds the gateway beside all tasks.
         let ended = Box::pin(assembly.run(move |closing| gateway.run(closing, drain_time), stop)).await;
+        last_sync.await;
         drop(data);
         ended?;
         tracing::info!(component = "node", "Stopped");
@@ -92,7 +96,8 @@ impl Node {
 
 impl Watches {
     fn spawn(self, tasks: &Tasks) {
-        let Self { disk, traces, process, handover, schedule, rotator } = self;
+        let Self { disk, traces, process, handover, schedule, rotator, continuity } = self;
+        tasks.spawn("rewind detection", continuity.run(tasks.shutdown().clone()));
         tasks.spawn("key rotations", rotator.follow(tasks.shutdown().clone()));
         tasks.spawn("disk", disk.run(tasks.shutdown().clone()));
         tasks.spawn("files of parts", handover.run(tasks.shutdown().clone()));

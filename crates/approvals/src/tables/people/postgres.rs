@@ -65,3 +65,11 @@ pub(super) async fn save(connection: &mut PgConnection, row: &PersonRow) -> Resu
     }
     Ok(is_saved)
 }
+
+pub(super) async fn end_sessions_except(connection: &mut PgConnection, id: AgentId) -> Result<()> {
+    sqlx::query("DELETE FROM approval_sessions WHERE person_id <> $1")
+        .bind(id.uuid())
+        .execute(connection)
+        .await
+        .map(drop)
+}

@@ -74,3 +74,7 @@ pub(super) fn save(connection: &Connection, row: &PersonRow) -> Result<bool> {
     }
     Ok(is_saved)
 }
+
+pub(super) fn end_sessions_except(connection: &Connection, id: AgentId) -> Result<()> {
+    connection.execute("DELETE FROM approval_sessions WHERE person_id <> ?1", [id.as_bytes()]).map(drop)
+}

@@ -30,7 +30,7 @@ const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline 
 #[command(after_help = "\
 Nodes must be stopped. The backup is read, unpacked next to the store and verified, then moved into place
 atomically and durably; so are the agent and chain files. With --replace, the old store is kept under the name
-printed at the end, and keys that were revoked in it stay revoked.")]
+printed at the end. Its revocations, deactivations, erasures and legal holds stay in effect.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
     #[arg(value_parser = parse_id)]
@@ -109,6 +109,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
 fn report(context: &Context, restored: Restored) -> Outcome {
     warn(&restored.audit.warnings);
     warn(&restored.missing);
+    if let Some(problem) = &restored.carry_over_problem {
+        output::talk(&format!("warning: some restrictions of the replaced store cannot be read: {problem}"));
+    }
     for name in &restored.differing_keys {
         output::talk(&format!(
             "warning: the data folder's {name} was kept and differs from the backup's; to use that one, move it away and restore again"
@@ -153,7 +156,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         ("revocations", key_ends_text(&restored.key_ends)),
     ];
     output::fields(fields.into_iter().chain(parts))?;
-    const REPEAT: &str = "Repeat any later erasures, legal holds and rotations of the node's keys.";
+    const REPEAT: &str = "The next start carries restrictions over and signs a restore record; then see `bowline rewind status`.";
     let made_at = restored.manifest.created_at;
     if restored.parts.iter().any(|placed| placed.part == "cluster") {
         output::talk("\nnote: on SQLite, newer API keys return from any member that is not restored too");
@@ -166,7 +169,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
         }
         KeyEnds::NoStore | KeyEnds::Unreadable(_) => {
             format!(
-                "\nIf you revoked any keys after {made_at}, they are valid again: {REVOKE_AGAIN}. {REPEAT}"
+                "\nIf you revoked any keys after {made_at}, they are valid again unless a node's data folder remembers them: {REVOKE_AGAIN}. {REPEAT}"
             )
         }
     });

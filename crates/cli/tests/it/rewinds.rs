@@ -1,0 +1,278 @@
+//! Rewind detection, restore records and carry-over, on the commands and routes of real nodes.
+//!
+//! The whole-product test covers people, erasures and real failovers.
+
+use std::fs;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::backups::stop;
+use crate::commands::Person;
+use crate::erasure::flags;
+use crate::node::{ADMIN_KEY, Node};
+use crate::site::{TestSite, until};
+
+on_both! {
+    rewinds {
+        a_running_node_never_signs_a_number_twice,
+        records_supersede_exactly_the_lost_events,
+        a_lost_revocation_is_a_loss_and_is_repeated,
+        a_restore_without_a_source_says_so,
+        many_streams_are_divided_among_records,
+    }
+}
+
+mod one_engine {
+    mod sqlite {
+        tests! { Sqlite: rewinds { a_damaged_ledger_is_not_an_empty_one, } }
+    }
+
+    mod postgres {
+        tests! { Postgres: rewinds { numbers_that_another_node_reused_are_found, } }
+    }
+}
+
+fn admin(site: &TestSite, node: &Node) -> Person {
+    Person::with_key(site, node, ADMIN_KEY)
+}
+
+fn backup(site: &TestSite, command: &str) -> String {
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    format!("backup {command} {database}")
+}
+
+async fn restore(site: &TestSite, node: Node, destination: &str) -> Node {
+    let person = admin(site, &node);
+    stop(node).await;
+    person.asks(&backup(site, &format!("restore --replace --destination {destination}"))).await;
+    site.node("data").start().await
+}
+
+/// Removes every stream's events after the first, as a lagging copy would lack them.
+async fn rewind_to_first_event(site: &TestSite) {
+    let indexes = match site.database_url() {
+        Some(_) => "",
+        None => {
+            "DELETE FROM ves_leaves WHERE position & 65535 > 1; DELETE FROM ves_id_entries WHERE sequence_number > 1;"
+        }
+    };
+    let sql = format!(
+        "BEGIN; {indexes} DELETE FROM ves_events WHERE sequence_number > 1;
+         UPDATE sequence_counters SET current_sequence = 1, updated_at = (SELECT max(sequenced_at) FROM ves_events); COMMIT"
+    );
+    site.execute_past("data", &sql).await;
+}
+
+/// Saves the organization's records as the file `records`, and returns their payloads.
+async fn records(site: &TestSite, node: &Node, author: &Author) -> Vec<Value> {
+    let file = admin(site, node).asks(&format!("rewind records --tenant {}", author.stream.tenant_id)).await;
+    site.write("records", file.to_string());
+    file["records"].as_array().unwrap().iter().map(|record| record["payload"].clone()).collect()
+}
+
+fn survivor(record: &Value, author: &Author) -> Value {
+    let survivor = &record["streams"][author.stream.store_id.to_string()];
+    json!([survivor["head"], survivor["lost_through"]])
+}
+
+async fn export(site: &TestSite, node: &Node, author: &Author, name: &str) {
+    site.write(name, node.api().get(&author.path("export", "")).await.text);
+}
+
+/// The verdict on files, or the kind of their conflict.
+async fn verdict(site: &TestSite, node: &Node, files: &str) -> String {
+    let keys = node.api().get("/api/v1/sequencer/keys").await.json()["keys"].take();
+    let pins = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|key| format!("--sequencer-key {}", key["public_key"].as_str().unwrap()));
+    let ended = admin(site, node)
+        .types(&format!("verify files {files} --output json {}", pins.collect::<Vec<_>>().join(" ")))
+        .await;
+    let report: Value = serde_json::from_str(&ended.stdout).unwrap();
+    ended.must(i32::from(!report["error"].is_null()));
+    report["error"]["kind"].as_str().or(report["verdict"].as_str()).unwrap().to_owned()
+}
+
+async fn until_restarted(node: &Node) {
+    until(async || node.said().matches("Listening").count() == 2).await;
+}
+
+/// A node on a fixed port, which it keeps when it restarts itself.
+async fn on_same_port(mut node: Node) -> Node {
+    node.kill();
+    node.ended().await;
+    node.again().await
+}
+
+async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let (person, author) = (admin(&site, &node), Author::known_to(&node.api()).await);
+    author.grow(&node.api(), 1).await;
+    author.grow(&node.api(), 3).await;
+    export(&site, &node, &author, "lost").await;
+    rewind_to_first_event(&site).await;
+    let assert_halted = async |node: &Node| {
+        let rejected = node.api().post("/api/v1/ves/events/ingest", author.body(&author.events(1))).await;
+        assert!(rejected.refused(503, "SERVICE_UNAVAILABLE").contains("halted"), "{}", rejected.text);
+        assert_eq!(node.api().get("/ready").await.body()["failing"], json!(["database", "rewind"]));
+        assert_eq!(node.api().get(&author.path("export", "")).await.status, 503);
+        until(async || node.api().get("/api/v1/rewinds").await.json()["losses"][0]["lost_through"] == 4)
+            .await;
+        assert!(node.api().get("/metrics").await.text.contains("bowline_rewind_halted 1"));
+    };
+    assert_halted(&node).await;
+    let node = on_same_port(node).await;
+    assert_halted(&node).await;
+    assert_eq!(site.verify_store("data").await.json(1)["findings"][0]["kind"], "rewind");
+    assert!(person.types("rewind accept").await.must(2).stderr.contains("nothing was accepted"));
+
+    person.asks("rewind accept --yes").await;
+    until_restarted(&node).await;
+    author.grow(&node.api(), 3).await;
+    export(&site, &node, &author, "current").await;
+    assert_eq!(survivor(&records(&site, &node, &author).await[0], &author), json!([1, 4]));
+    for (files, expected) in
+        [("lost current", "fork"), ("lost records", "superseded"), ("current records", "verified")]
+    {
+        assert_eq!(verdict(&site, &node, files).await, expected, "{files}");
+    }
+    person.asks("doctor --check rewind").await;
+    site.assert_clean("data", 5).await;
+}
+
+async fn records_supersede_exactly_the_lost_events(site: Arc<TestSite>) {
+    let mut node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    for (name, events) in [("monday", 2), ("tuesday", 4)] {
+        author.grow(&node.api(), events).await;
+        export(&site, &node, &author, name).await;
+        admin(&site, &node).asks(&backup(&site, &format!("create --destination {name}-backup"))).await;
+    }
+    let newcomer = Author::known_to(&node.api()).await;
+    newcomer.grow(&node.api(), 1).await;
+    node = restore(&site, node, "monday-backup").await;
+    assert_eq!(survivor(&records(&site, &node, &newcomer).await[0], &newcomer), json!([0, 1]));
+    let first = records(&site, &node, &author).await.remove(0);
+    assert_eq!(
+        (survivor(&first, &author), &first["sources"]),
+        (json!([2, 6]), &json!(["continuity", "replaced_store"]))
+    );
+    author.grow(&node.api(), 1).await;
+    export(&site, &node, &author, "mistake").await;
+    let text = fs::read_to_string(site.path("records")).unwrap();
+    site.write("earlier", &text);
+    site.write("forged", text.replace("\"head\":2", "\"head\":6"));
+    for (files, expected) in [
+        ("monday mistake records", "verified"),
+        ("tuesday records", "superseded"),
+        ("tuesday forged", "invalid"),
+    ] {
+        assert_eq!(verdict(&site, &node, files).await, expected, "{files}");
+    }
+
+    // The operator chose the wrong backup. The later one brings superseded events back.
+    node = restore(&site, node, "tuesday-backup").await;
+    assert_eq!(records(&site, &node, &author).await[0]["predecessor"], first["epoch"]);
+    assert_eq!(verdict(&site, &node, "tuesday earlier records").await, "verified");
+    assert_eq!(verdict(&site, &node, "mistake records").await, "superseded");
+    node = on_same_port(node).await;
+    assert_eq!(records(&site, &node, &author).await.len(), 1, "a restart is not a loss");
+}
+
+async fn a_lost_revocation_is_a_loss_and_is_repeated(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let (api, author) = (node.api(), Author::known_to(&node.api()).await);
+    let (tenant, agent) = (author.stream.tenant_id, format!("/api/v1/agents/{}", author.agent_id));
+    let body = json!({ "tenantId": tenant }).to_string();
+    let key = api.post(&format!("{agent}/api-keys"), body.clone()).await.json();
+    let prefix = key["keyHashPrefix"].as_str().unwrap();
+    api.ask("DELETE", &format!("{agent}/api-keys/{prefix}?tenant_id={tenant}"), "").await.json();
+    api.post(&format!("{agent}/keys/1/revoke"), body).await.json();
+    stop(node).await;
+    let undo = "UPDATE agent_keys SET status = 'active'; UPDATE api_keys SET active = true; UPDATE change_epochs SET epoch = 0";
+    site.execute_past("data", undo).await;
+
+    let node = site.node("data").start().await;
+    assert_eq!(
+        node.api().with_key(key["apiKey"].as_str().unwrap()).get(&author.path("head", "")).await.status,
+        401
+    );
+    assert!(author.ingest(&node.api(), &author.events(1)).await.receipts().is_empty());
+    assert_eq!(admin(&site, &node).asks("rewind status").await["epochs"][0]["cause"], "rewind");
+}
+
+async fn a_restore_without_a_source_says_so(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let (person, author) = (admin(&site, &node), Author::known_to(&node.api()).await);
+    author.grow(&node.api(), 1).await;
+    person.asks(&backup(&site, "create --include-keys --destination backups")).await;
+    author.grow(&node.api(), 1).await;
+    export(&site, &node, &author, "lost").await;
+    stop(node).await;
+    fs::remove_dir_all(site.path("data")).unwrap();
+    site.start_unmigrated().await;
+    person.asks(&backup(&site, "restore --destination backups")).await;
+
+    let node = site.node("data").start().await;
+    let record = records(&site, &node, &author).await.remove(0);
+    assert_eq!((survivor(&record, &author), &record["sources"]), (json!([1, null]), &json!([])));
+    assert_eq!(verdict(&site, &node, "lost records").await, "superseded");
+    assert!(admin(&site, &node).types("doctor --check rewind").await.must(1).stdout.contains("are unknown"));
+}
+
+async fn many_streams_are_divided_among_records(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let first = Author::known_to(&node.api()).await;
+    let authors: Vec<_> = (0..520).map(|_| first.elsewhere()).collect();
+    for (index, author) in authors.iter().enumerate() {
+        if index == 510 {
+            admin(&site, &node).asks(&backup(&site, "create --destination backups")).await;
+        }
+        author.grow(&node.api(), 1).await;
+    }
+    let node = restore(&site, node, "backups").await;
+    let [low, high] = records(&site, &node, &first).await.try_into().unwrap();
+    for (index, author) in authors.iter().enumerate() {
+        let is_low = author.stream.store_id.to_string().as_str() <= low["stores"][1].as_str().unwrap();
+        let expected = if index < 510 { json!([1, null]) } else { json!([0, 1]) };
+        assert_eq!(survivor(if is_low { &low } else { &high }, author), expected);
+    }
+    let selected = admin(&site, &node).asks(&format!("rewind records {}", flags(&first))).await;
+    assert_eq!(selected["records"].as_array().unwrap().len(), 1);
+}
+
+async fn a_damaged_ledger_is_not_an_empty_one(site: Arc<TestSite>) {
+    stop(site.node("data").start().await).await;
+    site.write("data/continuity/ledger.db", [0xff; 4_096]);
+    assert!(site.node("data").refused().await.must(2).stderr.contains("move this folder away"));
+    fs::rename(site.path("data/continuity"), site.path("damaged")).unwrap();
+    site.node("data").start().await;
+}
+
+async fn numbers_that_another_node_reused_are_found(site: Arc<TestSite>) {
+    let (first, late) = (site.node("data").start().await, site.node("late").start().await);
+    let author = Author::known_to(&first.api()).await;
+    for (node, events) in [(&first, 1), (&late, 1), (&first, 2)] {
+        author.grow(&node.api(), events).await;
+    }
+    export(&site, &first, &author, "lost").await;
+    stop(first).await;
+    stop(late).await;
+    rewind_to_first_event(&site).await;
+    let unaware = on_same_port(site.node("unaware").start().await).await;
+    author.grow(&unaware.api(), 5).await;
+    export(&site, &unaware, &author, "current").await;
+
+    let _first = site.node("data").start().await;
+    until_restarted(&unaware).await;
+    let late = site.node("late").start().await;
+    let [record] = records(&site, &late, &author).await.try_into().unwrap();
+    assert_eq!(survivor(&record, &author), json!([1, 4]));
+    assert_eq!(verdict(&site, &late, "lost records").await, "superseded");
+    assert_eq!(verdict(&site, &late, "current records").await, "verified");
+    assert_eq!(author.ingest(&unaware.api(), &author.events(1)).await.sequence_start, Some(7));
+}

@@ -1,0 +1,161 @@
+//! Carries erasures, legal holds and their releases over a restore.
+//!
+//! A request passed the holds when it was accepted, so it is not checked again. Its payloads are removed before the node serves,
+//! and the reconciler completes the rest.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_part::CarryOver;
+use bowline_store::StoreError;
+use bowline_store::continuity::{self, CarriedTable, Entry};
+use bowline_store::erasures::{self, Entity, HOLD_CHANGES, Hold, REQUEST_CHANGES, Request, Stage, Subject};
+use bowline_types::{StoreId, StreamId, TenantId, Timestamp};
+use uuid::Uuid;
+
+use crate::plan::Details;
+use crate::reconciler::{Reconciler, describe};
+
+const RELEASE: &str = "hold_release";
+const HOLD: &str = "hold";
+
+pub(crate) const TABLES: &[CarriedTable] = &[
+    CarriedTable {
+        kind: RELEASE,
+        since: continuity::SINCE,
+        changes: HOLD_CHANGES,
+        sqlite: "SELECT json_array(hex(tenant_id), hex(store_id), hex(hold_id)) FROM released_holds",
+        postgres: "SELECT json_build_array(tenant_id, store_id, hold_id)::text FROM released_holds",
+        entry: |row| {
+            let (tenant_id, store_id, id): (TenantId, StoreId, Uuid) = serde_json::from_str(row)?;
+            Ok(Entry::new(id, 1, (StreamId::new(tenant_id, store_id), id)))
+        },
+    },
+    CarriedTable {
+        kind: "erasure",
+        since: 84,
+        changes: REQUEST_CHANGES,
+        sqlite: "SELECT json_array(hex(tenant_id), hex(store_id), hex(request_id), requested_at, details) FROM erasure_requests",
+        postgres: "SELECT json_build_array(tenant_id, store_id, request_id, (extract(epoch FROM requested_at) * 1e6)::bigint, details)::text
+             FROM erasure_requests",
+        entry: |row| {
+            let (tenant_id, store_id, id, micros, details): (TenantId, StoreId, Uuid, i64, String) = serde_json::from_str(row)?;
+            let details: Details = serde_json::from_str(&details)?;
+            // A plan only grows, except that a restored database omits the events that it lacks.
+            let version = 1 + details.events.len() as i64;
+            Ok(Entry::new(format!("{micros:020}/{id}"), version, (StreamId::new(tenant_id, store_id), id, micros, details)))
+        },
+    },
+    CarriedTable {
+        kind: HOLD,
+        since: 84,
+        changes: HOLD_CHANGES,
+        sqlite: "SELECT details FROM legal_holds",
+        postgres: "SELECT details FROM legal_holds",
+        entry: |row| serde_json::from_str::<Hold>(row).map(|hold| Entry::new(hold.id, 1, hold)),
+    },
+];
+
+pub(crate) struct ErasureCarrier(pub(crate) Arc<Reconciler>);
+
+impl std::fmt::Debug for ErasureCarrier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ErasureCarrier").finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl CarryOver for ErasureCarrier {
+    fn tables(&self) -> &'static [CarriedTable] {
+        TABLES
+    }
+
+    async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError> {
+        match kind {
+            RELEASE => {
+                let (stream, id) = entry.parse()?;
+                erasures::reinstate_release(&self.0.engine(), stream, id).await
+            }
+            HOLD => erasures::reinstate_hold(&self.0.engine(), &entry.parse()?).await,
+            _ => self.erase_again(entry.parse()?).await,
+        }
+    }
+}
+
+impl ErasureCarrier {
+    async fn erase_again(
+        &self,
+        (stream, id, micros, mut details): (StreamId, Uuid, i64, Details),
+    ) -> Result<(), StoreError> {
+        let engine = self.0.engine();
+        match erasures::request(&engine, id).await? {
+            Some(request) if request.stage != Stage::Payloads => return Ok(()),
+            Some(request) => details = Details::of(&request)?,
+            None => {
+                let subjects = self.keep_surviving(stream.tenant_id, &mut details).await?;
+                if subjects.is_empty() && details.rejected_events.is_empty() {
+                    return Ok(());
+                }
+                let requested_at = Timestamp::from_micros(micros);
+                let request = Request {
+                    id,
+                    stream,
+                    requested_at,
+                    stage: Stage::Payloads,
+                    revision: 0,
+                    details: details.to_json()?,
+                };
+                erasures::reinstate(&engine, request, subjects).await?;
+            }
+        }
+        let Err(error) = Box::pin(self.0.remove(stream, &details)).await else { return Ok(()) };
+        // A copy may have to wait, for example for a delivery that was in flight during the backup. A readable payload must not.
+        for event in &details.events {
+            match self
+                .0
+                .line()
+                .store
+                .event(StreamId::new(stream.tenant_id, event.store_id), event.event_id)
+                .await
+            {
+                Ok(Some(stored)) if event.erases_payload && !stored.envelope.payload.is_removed() => {
+                    return Err(error);
+                }
+                Ok(_) | Err(StoreError::ArchiveUnavailable(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.0.report(id, &describe(error));
+        Ok(())
+    }
+
+    /// Drops the plan's events that the database lacks, and returns those to erase.
+    async fn keep_surviving(
+        &self,
+        tenant_id: TenantId,
+        details: &mut Details,
+    ) -> Result<Vec<Subject>, StoreError> {
+        let mut subjects = Vec::new();
+        for mut event in std::mem::take(&mut details.events) {
+            let stream = StreamId::new(tenant_id, event.store_id);
+            match self.0.line().store.event(stream, event.event_id).await {
+                Ok(Some(stored)) => event.sequence_number = stored.receipt.sequence_number,
+                Ok(None) => continue,
+                // Only an event that exists is looked up in the archive.
+                Err(StoreError::ArchiveUnavailable(_)) => {}
+                Err(error) => return Err(error),
+            }
+            if event.erases_payload || event.erases_document.is_some() {
+                // Only the hold check reads the entity.
+                let entity = Entity { entity_type: String::new(), entity_id: String::new() };
+                subjects.push(Subject {
+                    stream,
+                    entity,
+                    event: Some((event.event_id, event.sequence_number)),
+                });
+            }
+            details.events.push(event);
+        }
+        Ok(subjects)
+    }
+}

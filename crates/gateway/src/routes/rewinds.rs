@@ -1,0 +1,151 @@
+//! The database's epochs, and the acceptance of a loss, for the node's global administrator.
+//!
+//! Both routes work while the node is halted. Stored API keys cannot be checked then, so they need the administrator's own key.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Action, ApiError, JsonBody, Principal};
+use bowline_store::LineStore;
+use bowline_store::continuity::epochs::{self, Stage, Status};
+use bowline_store::continuity::{Epoch, Mark, inbox, marks};
+use bowline_types::{TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::state::Api;
+
+const LOSSES_MAX: usize = 20;
+
+/// The restores, rewinds and promotions of a database.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RewindStatus {
+    /// Whether signing, deliveries and reads have stopped.
+    pub is_halted: bool,
+    /// During a halt, up to 20 of the streams that have lost events.
+    pub losses: Vec<LostEvents>,
+    /// Newest first.
+    pub epochs: Vec<LogEpoch>,
+    /// Why this node cannot check its database or maintain its `continuity` folder.
+    pub problem: Option<String>,
+}
+
+/// A stream that lacks an acknowledged event.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct LostEvents {
+    /// `TENANT/STORE`.
+    pub stream: String,
+    /// Its last number in the database.
+    pub head: u64,
+    /// The highest number that is known to be lost.
+    pub lost_through: u64,
+}
+
+/// A period between restores, rewinds and promotions.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct LogEpoch {
+    /// Its ID.
+    pub id: Uuid,
+    /// `created`, `restore`, `reload`, `rewind` or `promotion`.
+    pub cause: String,
+    /// When it began.
+    #[schema(value_type = String, format = "date-time")]
+    pub at: Timestamp,
+    /// Whether its records are signed and the carry-over is complete.
+    pub is_recorded: bool,
+    /// Where restrictions were carried over from: `replaced_store`, `continuity`, or neither.
+    pub sources: Vec<String>,
+    /// Once it is recorded, the number of streams that are known to have lost events.
+    pub rewound_streams: u64,
+    /// Whether it began with a loss that nobody has accepted.
+    pub needs_acceptance: bool,
+    /// Who accepted the loss.
+    pub accepted_by: Option<String>,
+}
+
+/// The loss to accept.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RewindAcceptance {
+    /// The epoch. Earlier losses are accepted with it, and later ones are not.
+    epoch: Uuid,
+}
+
+impl From<Status> for RewindStatus {
+    fn from(status: Status) -> Self {
+        let is_halted = status.is_halted();
+        let epochs = status.epochs.into_iter().rev().map(|epoch| LogEpoch {
+            needs_acceptance: needs_acceptance(&epoch),
+            id: epoch.id,
+            cause: epoch.cause.as_str().to_owned(),
+            at: epoch.at,
+            is_recorded: epoch.stage == Stage::Recorded,
+            sources: epoch.sources,
+            rewound_streams: epoch.rewound_streams,
+            accepted_by: epoch.accepted_by,
+        });
+        Self { is_halted, losses: Vec::new(), epochs: epochs.collect(), problem: None }
+    }
+}
+
+/// Retrieve the database's epochs, and whether a loss of data has halted the node.
+#[utoipa::path(get, path = "/api/v1/rewinds", operation_id = "get_rewinds", tag = "operate", responses(
+    (status = 200, description = "The status", body = RewindStatus)))]
+pub(crate) async fn status(
+    State(api): State<Api>,
+    principal: Principal,
+) -> Result<Json<RewindStatus>, ApiError> {
+    principal.require_everything()?;
+    let engine = api.line.store.engine();
+    let store =
+        if engine.continuity().is_closed() { engine.bypassing_gate() } else { api.line.store.clone() };
+    describe(&api, store.as_ref()).await
+}
+
+/// Accept a loss of data. Halted nodes restart, sign restore records and continue. After a restore, this ends the doctor's warning.
+#[utoipa::path(post, path = "/api/v1/rewinds/accept", operation_id = "accept_rewind", tag = "operate", request_body = RewindAcceptance, responses(
+    (status = 200, description = "The loss is accepted", body = RewindStatus),
+    (status = 400, description = "The database has no such epoch")))]
+pub(super) async fn accept(
+    State(api): State<Api>,
+    principal: Principal,
+    JsonBody(request): JsonBody<RewindAcceptance>,
+) -> Result<Json<RewindStatus>, ApiError> {
+    principal.require_everything()?;
+    let store = api.line.store.engine().bypassing_gate();
+    let all = epochs::status(store.as_ref()).await?.epochs;
+    let position = all.iter().position(|epoch| epoch.id == request.epoch);
+    let position = position.ok_or_else(|| ApiError::field("epoch", "is not an epoch of this database"))?;
+    for epoch in &all[..=position] {
+        if needs_acceptance(epoch) {
+            let stage = if epoch.stage == Stage::Halted { Stage::Pending } else { Stage::Recorded };
+            let accepted = Epoch { stage, accepted_by: Some(principal.who()), ..epoch.clone() };
+            epochs::update(&store.engine(), epoch.stage, &accepted).await?;
+            let action =
+                Action { tenant_id: TenantId::NIL, name: "rewind.accepted", subject: epoch.id.to_string() };
+            principal.record(store.as_ref(), api.line.clock.now(), action).await;
+        }
+    }
+    describe(&api, store.as_ref()).await
+}
+
+fn needs_acceptance(epoch: &Epoch) -> bool {
+    epoch.cause.is_loss()
+        && epoch.accepted_by.is_none()
+        && matches!(epoch.stage, Stage::Halted | Stage::Recorded)
+}
+
+async fn describe(api: &Api, store: &dyn LineStore) -> Result<Json<RewindStatus>, ApiError> {
+    let (own, mut status) = (api.line.store.engine(), RewindStatus::from(epochs::status(store).await?));
+    status.is_halted |= own.continuity().is_closed();
+    status.problem = own.continuity().problem();
+    if status.is_halted {
+        let lost = inbox::page(&store.engine(), marks::KIND, &mut String::new()).await?.unwrap_or_default();
+        for entry in lost.iter().take(LOSSES_MAX) {
+            let Mark { stream, number, .. } = entry.parse()?;
+            let head = store.head(stream).await?.map_or(0, |head| head.head);
+            status.losses.push(LostEvents { stream: stream.to_string(), head, lost_through: number });
+        }
+    }
+    Ok(Json(status))
+}

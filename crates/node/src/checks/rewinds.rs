@@ -1,0 +1,84 @@
+//! The `rewind` and `replication` checks: the database has not lost acknowledged data, and a failover would not lose any.
+//!
+//! Only a node knows that it has halted before it can write to the database, so it is asked first.
+
+use bowline_gateway::responses::RewindStatus;
+use bowline_part::Look;
+use bowline_runtime::{Check, Checked, Fact, Finding};
+use bowline_store::continuity::{self, Replication, epochs};
+
+pub(super) const CHECKS: &[Check<Facts>] = &[
+    Check {
+        name: "rewind",
+        about: "the database has all acknowledged data, or its loss was accepted",
+        judge: rewind,
+    },
+    Check { name: "replication", about: "commits wait for a standby, if there is one", judge: replication },
+];
+
+pub(super) struct Facts {
+    status: Fact<RewindStatus>,
+    replication: Fact<Option<Replication>>,
+}
+
+pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    if !look.wants_any(CHECKS) {
+        return Vec::new();
+    }
+    let response = look.answers.node(&["api", "v1", "rewinds"]).await;
+    let mut status =
+        response.and_then(|json| serde_json::from_value(json).map_err(|error| error.to_string()));
+    let replication = match look.inspector {
+        Ok(store) => {
+            if status.is_err() {
+                status = epochs::status(store.as_ref())
+                    .await
+                    .map(RewindStatus::from)
+                    .map_err(|error| error.to_string());
+            }
+            continuity::replication(store.as_ref()).await.map_err(|error| error.to_string())
+        }
+        Err(reason) => Err(reason.clone()),
+    };
+    bowline_part::run(CHECKS, &Facts { status, replication }, look)
+}
+
+fn rewind(facts: &Facts) -> Finding {
+    let status = match &facts.status {
+        Ok(status) => status,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    if status.is_halted {
+        Finding::fail(
+            "the database has lost acknowledged data, so nothing is signed or delivered",
+            "see `bowline rewind status`; reconnect the server that has the data, or run `bowline rewind accept`",
+        )
+    } else if let Some(epoch) = status.epochs.iter().find(|epoch| epoch.needs_acceptance) {
+        let unknown =
+            if epoch.sources.is_empty() { ", and later revocations and erasures are unknown" } else { "" };
+        Finding::warn(
+            format!("a {} at {} may have removed acknowledged data{unknown}", epoch.cause, epoch.at),
+            "follow `After a restore` in docs/backups.md, then run `bowline rewind accept`",
+        )
+    } else if let Some(problem) = &status.problem {
+        Finding::warn(
+            format!("rewind detection is impaired: {problem}"),
+            "resolve the cause; the node retries automatically",
+        )
+    } else {
+        Finding::ok("no loss of data is unaccepted")
+    }
+}
+
+fn replication(facts: &Facts) -> Finding {
+    match &facts.replication {
+        Err(reason) => Finding::skipped(reason),
+        Ok(None | Some(Replication { standbys: 0, .. })) => Finding::ok("no standby is connected"),
+        Ok(Some(Replication { is_synchronous: true, .. })) => Finding::ok("commits wait for a standby"),
+        Ok(Some(Replication { standbys, .. })) => Finding::warn(
+            "every standby is asynchronous, so a failover can lose acknowledged data",
+            "set synchronous_standby_names on the primary, and leave synchronous_commit on",
+        )
+        .with("standbys", standbys),
+    }
+}

@@ -1,0 +1,187 @@
+//! Carries revocations, earlier expiries and the sequencer key's successions over.
+//!
+//! No private key is copied. A node finds a successor in its own `rotated.key`.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_part::CarryOver;
+use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_store::features::{self, Feature};
+use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
+use bowline_store::{AgentKeyRecord, AgentKeyStatus, ChangeKind, KeyChange, LineStore, MadeKeys, StoreError};
+use bowline_types::{AgentId, TenantId, Timestamp};
+use bowline_ves::{Hash, KeySuccession};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const AGENT_KEY: &str = "agent_key";
+const API_KEY: &str = "api_key";
+
+pub(super) const TABLES: &[CarriedTable] = &[
+    CarriedTable {
+        kind: AGENT_KEY,
+        since: 3,
+        changes: ChangeKind::AGENT_KEYS,
+        sqlite: "SELECT json_array(hex(tenant_id), hex(agent_id), key_id, lower(hex(public_key)), status, revoked_reason,
+                 valid_to, coalesce(revoked_at, created_at), created_at)
+             FROM agent_keys WHERE status NOT IN ('active', 'expired') OR valid_to IS NOT NULL",
+        postgres: "SELECT json_build_array(tenant_id, agent_id, key_id, encode(public_key, 'hex'), status, revoked_reason,
+                 (extract(epoch FROM valid_to) * 1e6)::bigint, (extract(epoch FROM coalesce(revoked_at, created_at)) * 1e6)::bigint,
+                 (extract(epoch FROM created_at) * 1e6)::bigint)::text
+             FROM agent_keys WHERE status NOT IN ('active', 'expired') OR valid_to IS NOT NULL",
+        entry: |row| {
+            let key: EndedKey = serde_json::from_str(row)?;
+            // An expiry can be extended again, and the row does not say when it was set.
+            let version = if key.is_revoked() { 1 } else { Entry::UNVERSIONED };
+            Ok(Entry::new(format!("{}/{}/{}/{}", key.tenant_id, key.agent_id, key.key_id, key.public_key), version, key))
+        },
+    },
+    CarriedTable {
+        kind: API_KEY,
+        since: 4,
+        changes: ChangeKind::API_KEYS,
+        sqlite: "SELECT json_array(lower(hex(key_hash)), coalesce(revoked_at, created_at)) FROM api_keys WHERE NOT active",
+        postgres: "SELECT json_build_array(encode(key_hash, 'hex'), (extract(epoch FROM coalesce(revoked_at, created_at)) * 1e6)::bigint)::text
+             FROM api_keys WHERE NOT active",
+        entry: |row| {
+            let (hash, revoked_micros): (Hash, i64) = serde_json::from_str(row)?;
+            Ok(Entry::new(hash, 1, (hash, revoked_micros)))
+        },
+    },
+    CarriedTable {
+        kind: "key_succession",
+        since: 82,
+        changes: key_rotations::CHANGES,
+        sqlite: "SELECT json_array(key_version, hex(sequencer_id), stage, json(succession), created_at)
+             FROM key_rotations JOIN sequencer_keys ON next_id = '0x' || lower(hex(public_key)) WHERE kind = 'sequencer' AND stage > 0",
+        postgres: "SELECT json_build_array(key_version, sequencer_id, stage, succession::json, (extract(epoch FROM created_at) * 1e6)::bigint)::text
+             FROM key_rotations JOIN sequencer_keys ON next_id = '0x' || encode(public_key, 'hex') WHERE kind = 'sequencer' AND stage > 0",
+        entry: |row| {
+            let successor: Successor = serde_json::from_str(row)?;
+            Ok(Entry::new(format!("{:010}/{}", successor.key_version, successor.succession.next_key), successor.stage, successor))
+        },
+    },
+];
+
+#[derive(Debug)]
+pub(super) struct KeyCarrier(pub(super) Arc<dyn LineStore>);
+
+/// The fields are in the order of the query's array.
+#[derive(Serialize, Deserialize)]
+struct EndedKey {
+    tenant_id: TenantId,
+    agent_id: AgentId,
+    key_id: u32,
+    public_key: Hash,
+    status: String,
+    reason: Option<String>,
+    valid_to_micros: Option<i64>,
+    revoked_micros: i64,
+    created_micros: i64,
+}
+
+/// The fields are in the order of the query's array.
+#[derive(Serialize, Deserialize)]
+struct Successor {
+    key_version: u32,
+    sequencer_id: Uuid,
+    stage: i64,
+    succession: KeySuccession,
+    created_micros: i64,
+}
+
+impl EndedKey {
+    fn is_revoked(&self) -> bool {
+        AgentKeyStatus::parse(&self.status).is_none_or(|status| status == AgentKeyStatus::Revoked)
+    }
+}
+
+#[async_trait]
+impl CarryOver for KeyCarrier {
+    fn tables(&self) -> &'static [CarriedTable] {
+        TABLES
+    }
+
+    async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError> {
+        match kind {
+            AGENT_KEY => self.end_agent_key(entry.parse()?).await,
+            API_KEY => {
+                let (hash, revoked_micros) = entry.parse()?;
+                if self.0.api_key(hash).await?.is_some_and(|key| key.active) {
+                    // The keys that were revoked with it have their own entries.
+                    self.0
+                        .revoke_api_key(hash, MadeKeys::Keep, Timestamp::from_micros(revoked_micros))
+                        .await?;
+                }
+                Ok(())
+            }
+            _ => self.add_successor(entry.parse()?).await,
+        }
+    }
+}
+
+impl KeyCarrier {
+    async fn end_agent_key(&self, ended: EndedKey) -> Result<(), StoreError> {
+        let (is_revoked, at) = (ended.is_revoked(), Timestamp::from_micros(ended.revoked_micros));
+        let EndedKey { tenant_id, agent_id, key_id, reason, .. } = ended;
+        let (public_key, valid_to) =
+            (*ended.public_key.as_bytes(), ended.valid_to_micros.map(Timestamp::from_micros));
+        match self.0.agent_key(tenant_id, agent_id, key_id).await? {
+            Some(key) if key.public_key != public_key || key.status == AgentKeyStatus::Revoked => Ok(()),
+            Some(key) if is_revoked => {
+                self.0.change_agent_key(key.name(), KeyChange::Revoke { reason }, at).await.map(drop)
+            }
+            Some(key) if key.valid_to.is_none() || key.valid_to > valid_to => {
+                let change = KeyChange::Validity {
+                    valid_from: Some(key.valid_from.min(valid_to)),
+                    valid_to: Some(valid_to),
+                };
+                self.0.change_agent_key(key.name(), change, at).await.map(drop)
+            }
+            // The database is older than the key, whose bytes must still never be registered again.
+            None if is_revoked => {
+                let key = AgentKeyRecord {
+                    tenant_id,
+                    agent_id,
+                    key_id,
+                    public_key,
+                    status: AgentKeyStatus::Revoked,
+                    valid_from: None,
+                    valid_to,
+                    revoked_at: Some(at),
+                    revoked_reason: reason,
+                    created_at: Timestamp::from_micros(ended.created_micros),
+                };
+                self.0.register_agent_key(key).await.map(drop)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    async fn add_successor(&self, successor: Successor) -> Result<(), StoreError> {
+        let Successor { sequencer_id, stage, succession, created_micros, .. } = successor;
+        let (engine, keys) = (self.0.engine(), self.0.sequencer_keys().await?);
+        // A database that never had the previous key belongs to another sequencer.
+        if !keys.is_empty() && keys.iter().all(|key| key.public_key != succession.previous_key.to_bytes()) {
+            return Ok(());
+        }
+        features::record(&engine, Feature::KEY_ROTATION).await?;
+        self.0
+            .register_sequencer_key(
+                sequencer_id,
+                succession.next_key.to_bytes(),
+                Timestamp::from_micros(created_micros),
+            )
+            .await?;
+        let rotation = Rotation {
+            previous_id: format!("0x{}", succession.previous_key),
+            next_id: format!("0x{}", succession.next_key),
+            stage: if stage == Stage::Finished as i64 { Stage::Finished } else { Stage::Active },
+            succession: Some(serde_json::json!(succession).to_string()),
+            sealed_next: None,
+            sealed_previous: None,
+        };
+        key_rotations::put(&engine, KeyKind::Sequencer, rotation).await
+    }
+}

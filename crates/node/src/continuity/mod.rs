@@ -1,0 +1,145 @@
+//! Detects that the database has gone back in time, records that, and carries restrictions over.
+//!
+//! A running node only detects and halts (`watch`). Recording and carry-over happen at startup (`startup`, `record`), so a node
+//! restarts to leave a halt, which also discards everything that it cached from the lost history.
+
+mod keys;
+mod record;
+mod replaced;
+mod startup;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bowline_part::CarryOver;
+use bowline_runtime::Clock;
+use bowline_store::continuity::epochs::{self, Status};
+use bowline_store::continuity::{CarriedTable, Entry, Epoch, FENCE, Ledger, Mark, inbox, marks};
+use bowline_store::{ChangeKind, Engine, LineStore, StoreError};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub(crate) use self::replaced::read_replaced_store;
+pub(crate) use self::watch::ContinuityWatch;
+
+/// The kind of the ledger's entry with [`Memory`].
+const MEMORY: &str = "memory";
+/// The kind of the inbox entry that a restore leaves.
+const RESTORED: &str = "restored";
+/// The kind of the inbox entries that name a source. The value is the ID of an epoch that the source knew, if any.
+const SOURCE: &str = "source";
+
+/// A node's ledger and its database.
+#[derive(Debug)]
+pub(crate) struct Continuity {
+    store: Arc<dyn LineStore>,
+    clock: Arc<dyn Clock>,
+    ledger: Ledger,
+    memory: Memory,
+}
+
+/// What the ledger keeps about the database as a whole.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Memory {
+    /// The latest epoch that this node has served.
+    epoch: Option<Uuid>,
+    /// The change counters of restrictions. They reveal a loss that includes no event.
+    counters: BTreeMap<String, u64>,
+    /// Whether this node found a loss while it ran.
+    is_halted: bool,
+}
+
+impl Memory {
+    fn is_ahead_of(&self, status: &Status) -> bool {
+        counters()
+            .any(|kind| self.counters.get(kind.as_str()).is_some_and(|known| *known > status.counter(kind)))
+    }
+}
+
+impl Continuity {
+    /// Makes the database's present state the one that later states are compared with.
+    async fn adopt(&mut self, status: &Status) -> Result<(), StoreError> {
+        self.ledger.merge(epochs::HISTORY.kind, status.epochs.iter().map(Epoch::entry).collect()).await?;
+        self.memory = Memory {
+            epoch: status.epochs.last().map(|epoch| epoch.id),
+            counters: counters().map(|kind| (kind.as_str().to_owned(), status.counter(kind))).collect(),
+            is_halted: false,
+        };
+        self.save_memory().await
+    }
+
+    async fn save_memory(&self) -> Result<(), StoreError> {
+        self.ledger.merge(MEMORY, vec![Entry::new(MEMORY, 1, &self.memory)]).await
+    }
+
+    /// Whether the database has a loss that this node has not yet adopted.
+    async fn has_missed_loss(&self, status: &Status) -> Result<bool, StoreError> {
+        let Some(loss) = status.last_loss() else { return Ok(false) };
+        Ok(self.ledger.get(epochs::HISTORY.kind, loss.entry().key).await?.is_none())
+    }
+
+    /// The next of the ledger's marks that the store has lost; `None` at the end.
+    async fn lost_marks(
+        &self,
+        store: &dyn LineStore,
+        after: &mut String,
+    ) -> Result<Option<Vec<Mark>>, StoreError> {
+        while let Some(page) = self.ledger.page(marks::KIND, after).await? {
+            let lost = marks::lost(store, page.iter().map(Entry::parse).collect::<Result<_, _>>()?).await?;
+            if !lost.is_empty() {
+                return Ok(Some(lost));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Copies the ledger's restrictions into the inbox. `is_ahead` means that the ledger is known to be newer than the database.
+    async fn publish_restrictions(
+        &self,
+        engine: &Engine,
+        status: &Status,
+        is_ahead: bool,
+    ) -> Result<(), StoreError> {
+        for CarriedTable { kind, .. } in tables().chain([epochs::HISTORY]) {
+            let mut after = String::new();
+            while let Some(mut page) = self.ledger.page(kind, &mut after).await? {
+                page.retain(|entry| is_ahead || entry.version != Entry::UNVERSIONED);
+                inbox::merge(engine, kind, page).await?;
+            }
+        }
+        let mut known = self.memory.epoch;
+        if let Some(first) = status.epochs.first()
+            && self.ledger.get(epochs::HISTORY.kind, first.entry().key).await?.is_some()
+        {
+            known = Some(first.id);
+        }
+        inbox::merge(engine, SOURCE, Vec::from_iter(known.map(|id| Entry::new("continuity", 1, id)))).await
+    }
+}
+
+/// Applies and deletes the inbox's entries of one part. Those of a part that this build lacks stay.
+async fn apply_inbox(engine: &Engine, carrier: &dyn CarryOver) -> Result<(), StoreError> {
+    for CarriedTable { kind, .. } in carrier.tables() {
+        let mut after = String::new();
+        while let Some(page) = inbox::page(engine, kind, &mut after).await? {
+            for entry in &page {
+                carrier.apply(kind, entry).await?;
+            }
+        }
+        if !after.is_empty() {
+            inbox::clear(engine, kind).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The restrictions of the line and of all parts.
+fn tables() -> impl Iterator<Item = CarriedTable> {
+    let of_parts = crate::parts().iter().flat_map(|part| part.carried_tables());
+    keys::TABLES.iter().chain(of_parts).copied().collect::<Vec<_>>().into_iter()
+}
+
+fn counters() -> impl Iterator<Item = ChangeKind> {
+    tables().map(|table| table.changes).chain([FENCE])
+}

@@ -1,0 +1,283 @@
+//! Completes an epoch: fixes its time, signs its records, and applies the inbox.
+//!
+//! The records come before the carry-over, whose own events may reuse numbers. Streams are read a page at a time, and a record
+//! describes a bounded range of them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bowline_causation::restores::{RestoreRecord, Survivor, VERSION};
+use bowline_causation::{Journal, names};
+use bowline_line::{Handle, OwnKeyError, own_key_id};
+use bowline_part::CarryOver;
+use bowline_store::continuity::epochs::{self, Stage, Status};
+use bowline_store::continuity::{self, Entry, Epoch, FENCE, Mark, inbox, marks};
+use bowline_store::{ChangeKind, HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead, VerifiedBatch};
+use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::{Draft, sign_events};
+use uuid::Uuid;
+
+use super::keys::KeyCarrier;
+use super::{SOURCE, apply_inbox};
+
+/// The streams of one record, which then has at most about 100 KiB.
+const RECORD_STREAMS_MAX: usize = 500;
+
+const FIRST_STORE: StoreId = StoreId::from_bytes([0; 16]);
+const LAST_STORE: StoreId = StoreId::from_bytes([0xff; 16]);
+
+/// Completes the latest epoch if necessary, and empties the inbox. The caller holds the lock.
+pub(super) async fn complete(line: &Handle, carriers: &[Arc<dyn CarryOver>]) -> Result<Status, StoreError> {
+    let (engine, mut status) = (line.store.engine(), unfenced_status(line).await?);
+    if let Some(mut epoch) = status.epochs.pop_if(|epoch| epoch.stage == Stage::Pending) {
+        seal(line, &status.epochs, &mut epoch).await?;
+        status.epochs.push(epoch);
+    }
+    if let Some(loss) = status.last_loss() {
+        engine.continuity().set_restored_at(loss.at);
+    }
+    let mut open = status.epochs.pop_if(|epoch| epoch.stage == Stage::Recording);
+    apply_inbox(&engine, &KeyCarrier(Arc::clone(&line.store))).await?;
+    if let Some(epoch) = &mut open {
+        epoch.rewound_streams = Box::pin(append_records(line, epoch)).await?;
+    }
+    for carrier in carriers {
+        apply_inbox(&engine, carrier.as_ref()).await?;
+    }
+    if let Some(epoch) = open {
+        let (cause, id, rewound_streams) = (epoch.cause.as_str(), epoch.id, epoch.rewound_streams);
+        if epoch.cause.is_loss() {
+            epochs::end_sessions(&engine).await?;
+            for carrier in carriers {
+                carrier.end_sessions().await?;
+            }
+        }
+        epochs::update(&engine, Stage::Recording, &Epoch { stage: Stage::Recorded, ..epoch }).await?;
+        tracing::info!(component = "node", cause, %id, rewound_streams, "A new epoch is recorded; see `bowline rewind status`");
+    }
+    // If another node has halted meanwhile, the inbox has the marks of that loss.
+    let (status, kinds) = (unfenced_status(line).await?, inbox::kinds(&engine).await?);
+    for kind in [marks::KIND, epochs::HISTORY.kind, SOURCE] {
+        if kinds.iter().any(|present| present == kind) {
+            inbox::clear(&engine, kind).await?;
+        }
+    }
+    Ok(status)
+}
+
+async fn unfenced_status(line: &Handle) -> Result<Status, StoreError> {
+    let status = epochs::status(line.store.as_ref()).await?;
+    if status.counter(FENCE) == line.store.engine().continuity().fence() {
+        Ok(status)
+    } else {
+        Err(StoreError::Rewound)
+    }
+}
+
+/// Fixes everything that all records of the epoch share.
+async fn seal(line: &Handle, earlier: &[Epoch], epoch: &mut Epoch) -> Result<(), StoreError> {
+    let engine = line.store.engine();
+    let is_present = |id: &Uuid| earlier.iter().any(|present| present.id == *id);
+    let (mut known, mut after) = (earlier.to_vec(), String::new());
+    while let Some(page) = inbox::page(&engine, epochs::HISTORY.kind, &mut after).await? {
+        known.extend(page.iter().map(Entry::parse).collect::<Result<Vec<Epoch>, _>>()?);
+    }
+    known.retain(|other| other.id != epoch.id);
+    let predecessor = known.iter().max_by_key(|other| other.at).map(|other| (other.id, other.at));
+    epoch.abandoned = known
+        .into_iter()
+        .flat_map(|other| other.abandoned.into_iter().chain([(other.id, other.at)]))
+        .collect();
+    epoch.abandoned.retain(|id, _| !is_present(id));
+    for source in inbox::page(&engine, SOURCE, &mut String::new()).await?.unwrap_or_default() {
+        // A store or a ledger with another history knows nothing about this one's losses.
+        if earlier.is_empty() || source.parse::<Option<Uuid>>()?.as_ref().is_none_or(is_present) {
+            epoch.sources.push(source.key);
+        }
+    }
+    let (mut newest, mut after) = (epochs::newest_receipt(&engine).await?.micros(), String::new());
+    while let Some(page) = inbox::page(&engine, marks::KIND, &mut after).await? {
+        newest = page.iter().map(|mark| mark.version).fold(newest, i64::max);
+    }
+    newest = predecessor.map_or(newest, |(_, at)| at.micros().max(newest));
+    epoch.at = line.clock.now().max(Timestamp::from_micros(newest + 1));
+    epoch.predecessor = predecessor.map(|(id, _)| id);
+    (epoch.stage, epoch.server) = (Stage::Recording, continuity::server(&engine).await?.identity);
+    epochs::update(&engine, Stage::Pending, epoch).await
+}
+
+/// Returns the number of streams that are known to have lost events.
+async fn append_records(line: &Handle, epoch: &Epoch) -> Result<u64, StoreError> {
+    let (store, mut streams, mut rewound) = (line.store.as_ref(), KnownStreams::default(), 0);
+    let (mut first, mut survivors) = (FIRST_STORE, BTreeMap::new());
+    while let Some(stream) = streams.peek(store).await? {
+        let (head, mark) = streams.take(stream);
+        if epoch.cause.is_loss() {
+            let survivor = survivor(store, head, mark, epoch.at).await?;
+            rewound += u64::from(survivor.lost_through.is_some());
+            survivors.insert(stream.store_id, survivor);
+        }
+        let is_tenants_last =
+            streams.peek(store).await?.is_none_or(|next| next.tenant_id != stream.tenant_id);
+        if is_tenants_last || survivors.len() >= RECORD_STREAMS_MAX {
+            let last = if is_tenants_last { LAST_STORE } else { stream.store_id };
+            append(line, epoch, (stream.tenant_id, first, last), std::mem::take(&mut survivors)).await?;
+            first = StoreId::new(Uuid::from_u128(last.uuid().as_u128().wrapping_add(1)));
+            if is_tenants_last {
+                // The journal that the record may have created is not described again.
+                streams.after_head =
+                    streams.after_head.max(Some(StreamId::new(stream.tenant_id, LAST_STORE)));
+            }
+        }
+    }
+    Ok(rewound)
+}
+
+/// The streams of the database and of the inbox's marks, merged in ascending order.
+#[derive(Default)]
+struct KnownStreams {
+    heads: VecDeque<StreamHead>,
+    after_head: Option<StreamId>,
+    has_all_heads: bool,
+    marks: VecDeque<Mark>,
+    after_mark: String,
+    has_all_marks: bool,
+}
+
+impl KnownStreams {
+    async fn peek(&mut self, store: &dyn LineStore) -> Result<Option<StreamId>, StoreError> {
+        if self.heads.is_empty() && !self.has_all_heads {
+            let page = store
+                .heads(HeadsQuery { tenant_id: None, after: self.after_head, limit: RECORD_STREAMS_MAX })
+                .await?;
+            (self.after_head, self.has_all_heads) =
+                (page.last().map(|head| head.stream), page.len() < RECORD_STREAMS_MAX);
+            self.heads = page.into();
+        }
+        if self.marks.is_empty() && !self.has_all_marks {
+            let page =
+                inbox::page(&store.engine(), marks::KIND, &mut self.after_mark).await?.unwrap_or_default();
+            self.marks = page.iter().map(Entry::parse).collect::<Result<_, _>>()?;
+            self.has_all_marks = page.is_empty();
+        }
+        Ok(self
+            .heads
+            .front()
+            .map(|head| head.stream)
+            .into_iter()
+            .chain(self.marks.front().map(|mark| mark.stream))
+            .min())
+    }
+
+    fn take(&mut self, stream: StreamId) -> (Option<StreamHead>, Option<Mark>) {
+        let has_head = self.heads.front().is_some_and(|head| head.stream == stream);
+        let has_mark = self.marks.front().is_some_and(|mark| mark.stream == stream);
+        (
+            has_head.then(|| self.heads.pop_front()).flatten(),
+            has_mark.then(|| self.marks.pop_front()).flatten(),
+        )
+    }
+}
+
+/// A stream's events that are later than a lost mark were sequenced after the loss.
+async fn survivor(
+    store: &dyn LineStore,
+    head: Option<StreamHead>,
+    mark: Option<Mark>,
+    at: Timestamp,
+) -> Result<Survivor, StoreError> {
+    if let Some(mark) = mark {
+        let survivor = up_to(store, head, mark.at).await?;
+        // Nodes publish only lost marks, which have a hash. A replaced store has a mark for every stream.
+        if mark.receipt_hash.is_some() || survivor.head < mark.number || survivor.head_at < Some(mark.at) {
+            return Ok(Survivor { lost_through: Some(mark.number), ..survivor });
+        }
+    }
+    let survivor = up_to(store, head, Timestamp::from_micros(at.micros() - 1)).await?;
+    Ok(Survivor { reused_at: None, ..survivor })
+}
+
+/// Splits a stream at a time by binary search. Times never decrease within a stream.
+async fn up_to(
+    store: &dyn LineStore,
+    head: Option<StreamHead>,
+    time: Timestamp,
+) -> Result<Survivor, StoreError> {
+    let Some(StreamHead { stream, head: mut later @ 1.., updated_at, .. }) = head else {
+        return Ok(Survivor::default());
+    };
+    if updated_at <= time {
+        return Ok(Survivor { head: later, head_at: Some(updated_at), ..Survivor::default() });
+    }
+    let mut survivor = Survivor { reused_at: Some(updated_at), ..Survivor::default() };
+    while later - survivor.head > 1 {
+        let middle = survivor.head.midpoint(later);
+        let event = store.read(ReadQuery::from(stream, middle, 1)).await?.events.pop();
+        match event
+            .ok_or_else(|| StoreError::damaged(format!("stream {stream} has no event {middle}")))?
+            .receipt
+            .sequenced_at
+        {
+            at if at <= time => (survivor.head, survivor.head_at) = (middle, Some(at)),
+            at => (later, survivor.reused_at) = (middle, Some(at)),
+        }
+    }
+    Ok(survivor)
+}
+
+/// The event's ID depends only on the epoch and the range, so the store rejects a repetition.
+async fn append(
+    line: &Handle,
+    epoch: &Epoch,
+    (tenant_id, first, last): (TenantId, StoreId, StoreId),
+    streams: BTreeMap<StoreId, Survivor>,
+) -> Result<(), StoreError> {
+    let (store, signer) = (line.store.as_ref(), line.current_signer());
+    let record = RestoreRecord {
+        version: VERSION,
+        epoch: epoch.id,
+        predecessor: epoch.predecessor,
+        abandoned: epoch.abandoned.clone(),
+        cause: epoch.cause.as_str().to_owned(),
+        at: epoch.at,
+        sources: epoch.sources.clone(),
+        sequencer_key: signer.key.public(),
+        stores: epoch.cause.is_loss().then_some((first, last)),
+        streams,
+    };
+    loop {
+        let keys_epoch = store.changes().epoch(ChangeKind::AGENT_KEYS);
+        let key_id = own_key_id(
+            store,
+            (tenant_id, names::JOURNAL_SIGNER),
+            record.sequencer_key.to_bytes(),
+            line.clock.now(),
+        )
+        .await;
+        let draft = Draft {
+            stream: Journal::stream(tenant_id),
+            event_id: EventId::new(Uuid::new_v5(&epoch.id, format!("{tenant_id}/{first}/{last}").as_bytes())),
+            source_agent_id: names::JOURNAL_SIGNER,
+            agent_key_id: key_id.map_err(|error| match error {
+                OwnKeyError::Store(error) => error,
+                other => StoreError::Internal(format!(
+                    "the sequencer key cannot sign the restore record of tenant {tenant_id}: {other}"
+                )),
+            })?,
+            entity_type: "epoch".to_owned(),
+            entity_id: epoch.id.to_string(),
+            event_type: names::RESTORED.to_owned(),
+            created_at: epoch.at.to_string(),
+            payload: serde_json::json!(record).to_string().into(),
+            command_id: None,
+            base_version: None,
+        };
+        let events = sign_events(vec![draft], &signer.key)
+            .map_err(|rejection| StoreError::Internal(rejection.message()))?;
+        match store.append(VerifiedBatch { events, keys_epoch }, Arc::clone(&signer), line.clock.now()).await
+        {
+            Err(StoreError::KeysChanged { .. }) => {}
+            appended => return appended.map(drop),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Compares the ledger with the database at startup, and begins an epoch if something is missing.
+//!
+//! The first step comes before the node chooses its keys, and the second after its parts are built. Each is idempotent and holds
+//! the database's lock, so nodes can start together, and any of them completes what a crashed one began.
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_causation::restores;
+use bowline_line::Handle;
+use bowline_part::CarryOver;
+use bowline_runtime::{Clock, Shutdown};
+use bowline_store::continuity::epochs::{self, Cause, Stage, Status};
+use bowline_store::continuity::{self, Entry, Epoch, FENCE, Gate, Ledger, Mark, Server, inbox, marks};
+use bowline_store::{LineStore, StoreError};
+
+use super::keys::KeyCarrier;
+use super::{Continuity, ContinuityWatch, MEMORY, Memory, RESTORED, apply_inbox, record};
+use crate::{DataError, Error};
+
+const LOADING_POLL: Duration = Duration::from_secs(1);
+
+/// A node between the two steps.
+#[derive(Debug)]
+pub(crate) struct Starting {
+    continuity: Continuity,
+    status: Status,
+    is_standby: bool,
+    /// Whether the second step has anything to record or apply.
+    has_work: bool,
+}
+
+impl Continuity {
+    /// The first step. It also carries keys over.
+    pub(crate) async fn open(
+        data: &Path,
+        store: Arc<dyn LineStore>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Starting, Error> {
+        let (ledger, memory) = open_ledger(&data.join("continuity")).await?;
+        let (engine, continuity) = (store.engine(), Self { store, clock, ledger, memory });
+        let (mut status, server) = continuity.wait_until_loaded().await?;
+        let has_work = !server.is_standby && !continuity.is_unchanged(&status, &server).await?;
+        if has_work {
+            let _lock = continuity::lock(&engine).await?;
+            status = Box::pin(continuity.reconcile(&server)).await?;
+        }
+        Ok(Starting { continuity, status, is_standby: server.is_standby, has_work })
+    }
+
+    async fn wait_until_loaded(&self) -> Result<(Status, Server), StoreError> {
+        loop {
+            let server = continuity::server(&self.store.engine()).await?;
+            let status = epochs::status(self.store.as_ref()).await?;
+            if !server.is_loading
+                || status.epochs.last().is_some_and(|epoch| !server.identity.is_reload_of(&epoch.server))
+            {
+                return Ok((status, server));
+            }
+            tracing::warn!(component = "node", "A dump is being loaded or was loaded only in part; waiting");
+            tokio::time::sleep(LOADING_POLL).await;
+        }
+    }
+
+    async fn is_unchanged(&self, status: &Status, server: &Server) -> Result<bool, StoreError> {
+        let is_same = |epoch: &Epoch| {
+            epoch.stage == Stage::Recorded
+                && !server.identity.is_reload_of(&epoch.server)
+                && !server.identity.is_promotion_of(&epoch.server)
+                && self.memory.epoch.is_none_or(|known| known == epoch.id)
+        };
+        Ok(status.epochs.last().is_some_and(is_same)
+            && !self.memory.is_ahead_of(status)
+            && inbox::kinds(&self.store.engine()).await?.is_empty()
+            && self.lost_marks(self.store.as_ref(), &mut String::new()).await?.is_none())
+    }
+
+    /// Adds what this node remembers to the inbox, and begins an epoch if one is due. The caller holds the lock.
+    async fn reconcile(&self, server: &Server) -> Result<Status, StoreError> {
+        let (engine, status) = (self.store.engine(), epochs::status(self.store.as_ref()).await?);
+        let latest = status.epochs.last();
+        let is_restored = inbox::page(&engine, RESTORED, &mut String::new()).await?.is_some();
+        let is_reloaded = latest.is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
+        let is_open = latest.is_some_and(|epoch| epoch.cause.is_loss() && epoch.stage != Stage::Recorded);
+        let is_settled = !(is_restored || is_reloaded || is_open);
+        let is_late = is_settled && self.has_missed_loss(&status).await?;
+        if is_settled && inbox::page(&engine, marks::KIND, &mut String::new()).await?.is_some() {
+            // They were left by a crash or by a slow node, and would distort the next record.
+            inbox::clear(&engine, marks::KIND).await?;
+        }
+        let has_loss =
+            self.publish_lost_marks(is_late).await? || (!is_late && self.memory.is_ahead_of(&status));
+        self.publish_restrictions(&engine, &status, has_loss || is_restored).await?;
+        let next = match latest {
+            _ if is_restored => Some((Cause::Restore, Stage::Pending)),
+            _ if is_reloaded => Some((Cause::Reload, Stage::Pending)),
+            _ if is_open => None,
+            _ if has_loss && self.memory.is_halted && !is_late => Some((Cause::Rewind, Stage::Halted)),
+            _ if has_loss => Some((Cause::Rewind, Stage::Pending)),
+            None => Some((Cause::Created, Stage::Recorded)),
+            Some(epoch) => {
+                server.identity.is_promotion_of(&epoch.server).then_some((Cause::Promotion, Stage::Pending))
+            }
+        };
+        if let Some((cause, stage)) = next {
+            epochs::begin(&engine, &status.next(cause, stage, &server.identity, self.clock.now())).await?;
+        }
+        if is_restored {
+            inbox::clear(&engine, RESTORED).await?;
+        }
+        apply_inbox(&engine, &KeyCarrier(Arc::clone(&self.store))).await?;
+        epochs::status(self.store.as_ref()).await
+    }
+
+    /// Returns whether there are any. A node that was down while a loss was recorded omits those that a record supersedes.
+    async fn publish_lost_marks(&self, is_late: bool) -> Result<bool, StoreError> {
+        let (store, mut after, mut has_any) = (self.store.as_ref(), String::new(), false);
+        while let Some(mut lost) = self.lost_marks(store, &mut after).await? {
+            let mut tenants: Vec<_> =
+                lost.iter().filter(|_| is_late).map(|mark| mark.stream.tenant_id).collect();
+            tenants.dedup();
+            for tenant_id in tenants {
+                let omit_superseded = |record: &restores::RestoreRecord| {
+                    lost.retain(|mark| {
+                        mark.stream.tenant_id != tenant_id
+                            || !record.supersedes(mark.stream.store_id, mark.number, mark.at)
+                    });
+                    false
+                };
+                restores::find(store, tenant_id, omit_superseded).await?;
+            }
+            has_any |= !lost.is_empty();
+            inbox::merge(&store.engine(), marks::KIND, lost.iter().map(Mark::entry).collect()).await?;
+        }
+        Ok(has_any)
+    }
+
+    async fn forget_lost_marks(&self) -> Result<(), StoreError> {
+        let mut after = String::new();
+        while let Some(lost) = self.lost_marks(self.store.as_ref(), &mut after).await? {
+            self.ledger.remove(marks::KIND, lost.iter().map(|mark| mark.entry().key).collect()).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Starting {
+    /// The latest loss, unless the data may still return.
+    #[cfg(feature = "chain")]
+    pub(crate) fn accepted_loss(&self) -> Option<&Epoch> {
+        self.status.epochs.iter().rfind(|epoch| epoch.cause.is_loss() && epoch.stage != Stage::Halted)
+    }
+
+    /// The second step. The line's tasks MUST be running, and no other task or request.
+    pub(crate) async fn finish(
+        self,
+        line: Handle,
+        carriers: Vec<Arc<dyn CarryOver>>,
+        restart: Shutdown,
+    ) -> Result<ContinuityWatch, StoreError> {
+        let Self { mut continuity, mut status, is_standby, has_work } = self;
+        let (engine, fence) = (line.store.engine(), status.counter(FENCE));
+        let gate = engine.continuity();
+        let is_unrecorded = status.last_loss().is_some_and(|epoch| epoch.stage != Stage::Recorded);
+        let mut is_halted =
+            status.is_halted() || (is_standby && (is_unrecorded || continuity.memory.is_halted));
+        if has_work && !is_halted {
+            continuity.forget_lost_marks().await?;
+        }
+        let newest = continuity.ledger.newest(marks::KIND, Gate::RECENT_MAX).await?;
+        gate.arm(fence, newest.iter().rev().map(Entry::parse).collect::<Result<_, _>>()?);
+        if has_work && !is_halted {
+            let _lock = continuity::lock(&engine).await?;
+            match Box::pin(record::complete(&line, &carriers)).await {
+                Err(StoreError::Rewound) => is_halted = true,
+                completed => status = completed?,
+            }
+        }
+        if let Some(loss) = status.last_loss() {
+            gate.set_restored_at(loss.at);
+        }
+        if is_halted {
+            gate.close();
+        } else if !is_standby
+            && (has_work || continuity.memory.epoch.is_none() || continuity.memory.is_halted)
+        {
+            continuity.adopt(&status).await?;
+        }
+        Ok(ContinuityWatch::new(continuity, line, carriers, restart))
+    }
+}
+
+async fn open_ledger(folder: &Path) -> Result<(Ledger, Memory), DataError> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|cause| DataError::Io { path: folder.to_owned(), cause })?;
+    let opened = async {
+        let ledger = Ledger::open(&folder.join("ledger.db"))?;
+        let memory = ledger.get(MEMORY, MEMORY.to_owned()).await?.as_ref().map(Entry::parse).transpose()?;
+        Ok((ledger, memory.unwrap_or_default()))
+    };
+    opened.await.map_err(|error| {
+        let cause = match error {
+            StoreError::Full(_) => std::io::ErrorKind::StorageFull.into(),
+            other => std::io::Error::other(format!(
+                "{other}; to start without what this node remembers of its database, move this folder away"
+            )),
+        };
+        DataError::Io { path: folder.to_owned(), cause }
+    })
+}

@@ -1,0 +1,279 @@
+//! Watches a running node's database, and keeps its ledger current.
+//!
+//! Checking, syncing marks and copying restrictions are separate loops, so that neither a slow database nor a large table delays
+//! the others. A failed check never opens the gate.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_line::Handle;
+use bowline_part::CarryOver;
+use bowline_runtime::Shutdown;
+use bowline_store::continuity::epochs::{self, Cause, Stage, Status};
+use bowline_store::continuity::{self, FENCE, Gate, Ledger, Mark, Server, inbox, marks};
+use bowline_store::{LineStore, StoreError};
+use tokio::time::{sleep, timeout};
+
+use super::{Continuity, counters, record, tables};
+use crate::metrics::REWIND_HALTED;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Ends a check on a connection to a server that has vanished.
+const READ_TIME_MAX: Duration = Duration::from_secs(15);
+/// The time for a last copy of the restrictions at shutdown.
+const LAST_COPY_TIME_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct ContinuityWatch {
+    continuity: Continuity,
+    line: Handle,
+    carriers: Vec<Arc<dyn CarryOver>>,
+    restart: Shutdown,
+    /// Set once a loss is confirmed. From then on, only a restart opens the gate.
+    is_halted: bool,
+    /// Whether the inbox has what this node remembers.
+    has_published: bool,
+}
+
+/// Copies the tables whose change counter has moved.
+struct RestrictionCopier {
+    store: Arc<dyn LineStore>,
+    ledger: Ledger,
+    copied: BTreeMap<&'static str, u64>,
+}
+
+impl ContinuityWatch {
+    pub(super) fn new(
+        continuity: Continuity,
+        line: Handle,
+        carriers: Vec<Arc<dyn CarryOver>>,
+        restart: Shutdown,
+    ) -> Self {
+        let mut watch = Self { continuity, line, carriers, restart, is_halted: false, has_published: false };
+        if watch.line.store.engine().continuity().is_closed() {
+            watch.halt();
+        }
+        watch
+    }
+
+    /// Syncs the last marks. Await it after the line has stopped.
+    pub(crate) fn last_sync(&self) -> impl Future<Output = ()> + use<> {
+        let (ledger, engine) = (self.continuity.ledger.clone(), self.line.store.engine());
+        async move { report(engine.continuity(), "marks", sync_marks(&ledger, engine.continuity()).await) }
+    }
+
+    pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<(), StoreError> {
+        let (ledger, engine) = (self.continuity.ledger.clone(), self.line.store.engine());
+        let gate = engine.continuity();
+        let mut copier = RestrictionCopier {
+            store: Arc::clone(&self.line.store),
+            ledger: ledger.clone(),
+            copied: BTreeMap::new(),
+        };
+        let syncing = async {
+            loop {
+                sleep(INTERVAL).await;
+                report(gate, "marks", sync_marks(&ledger, gate).await);
+            }
+        };
+        tokio::select! {
+            () = shutdown.begun() => {}
+            () = Box::pin(self.keep_checking(gate)) => {}
+            () = Box::pin(copier.keep_copying(gate)) => {}
+            () = syncing => {}
+        }
+        if self.note_counters() {
+            report(gate, "checks", self.continuity.save_memory().await);
+        }
+        if let Ok(copied) = timeout(LAST_COPY_TIME_MAX, Box::pin(copier.copy_changed())).await {
+            report(gate, "restrictions", copied);
+        }
+        Ok(())
+    }
+
+    async fn keep_checking(&mut self, gate: &Gate) {
+        let (mut alarms, mut fence) = (gate.alarms(), self.line.store.changes().watch_kind(FENCE));
+        loop {
+            tokio::select! {
+                () = sleep(INTERVAL) => {}
+                _ = alarms.changed(), if !self.is_halted => {}
+                _ = fence.changed() => {}
+            }
+            let seen = *alarms.borrow_and_update();
+            if !self.restart.has_begun() {
+                let saved = if self.note_counters() { self.continuity.save_memory().await } else { Ok(()) };
+                report(gate, "checks", Box::pin(self.check(gate, seen)).await.and(saved));
+            }
+        }
+    }
+
+    /// Returns whether a counter has grown. A halted node ignores the counters of a history that may be discarded.
+    fn note_counters(&mut self) -> bool {
+        let (mut has_grown, is_open) = (false, !self.line.store.engine().continuity().is_closed());
+        for kind in counters().filter(|kind| is_open && *kind != FENCE) {
+            let heard = self.line.store.changes().epoch(kind);
+            let known = self.continuity.memory.counters.entry(kind.as_str().to_owned()).or_default();
+            has_grown |= std::mem::replace(known, heard.max(*known)) < heard;
+        }
+        has_grown
+    }
+
+    async fn check(&mut self, gate: &Gate, alarms: u64) -> Result<(), StoreError> {
+        let store =
+            if alarms > 0 { self.line.store.engine().bypassing_gate() } else { Arc::clone(&self.line.store) };
+        let read = async {
+            let server = continuity::server(&store.engine()).await?;
+            let lost = marks::lost(store.as_ref(), gate.latest()).await?;
+            Ok::<_, StoreError>((server, lost, epochs::status(store.as_ref()).await?))
+        };
+        let timed_out = |_| StoreError::Unavailable("the check timed out".to_owned());
+        let (server, lost, status) = timeout(READ_TIME_MAX, read).await.map_err(timed_out)??;
+        let latest = status.epochs.last();
+        let is_reloaded = latest.is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
+        let is_known = latest.map(|epoch| epoch.id) == self.continuity.memory.epoch;
+        let has_loss = !lost.is_empty() || self.continuity.memory.is_ahead_of(&status);
+        if server.is_standby {
+            if !self.is_halted {
+                gate.reopen(alarms);
+            }
+        } else if server.is_loading && (is_reloaded || latest.is_none()) {
+            self.halt();
+        } else if is_reloaded
+            || (!is_known && !status.is_halted() && self.continuity.has_missed_loss(&status).await?)
+        {
+            self.request_restart(gate);
+        } else if has_loss || status.is_halted() {
+            self.halt();
+            self.continuity.memory.is_halted |= has_loss;
+            let saved =
+                self.continuity.save_memory().await.and(sync_marks(&self.continuity.ledger, gate).await);
+            return self.publish(&status, &server, has_loss.then_some(lost)).await.and(saved);
+        } else if self.is_halted || status.counter(FENCE) != gate.fence() {
+            self.request_restart(gate);
+        } else {
+            gate.reopen(alarms);
+            if !is_known || latest.is_some_and(|epoch| server.identity.is_promotion_of(&epoch.server)) {
+                Box::pin(self.record_promotion(&server)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn halt(&mut self) {
+        if !std::mem::replace(&mut self.is_halted, true) {
+            self.line.store.engine().continuity().close();
+            metrics::gauge!(REWIND_HALTED).set(1.0);
+            tracing::error!(
+                component = "node",
+                "The database has lost acknowledged data; the node has halted. See `bowline rewind status`"
+            );
+        }
+    }
+
+    fn request_restart(&self, gate: &Gate) {
+        gate.close();
+        tracing::warn!(component = "node", "The database's history has changed; the node restarts");
+        self.restart.begin();
+    }
+
+    /// Halts all other nodes, and hands them what this one remembers. `lost` is `None` if only another node has found a loss.
+    async fn publish(
+        &mut self,
+        status: &Status,
+        server: &Server,
+        lost: Option<Vec<Mark>>,
+    ) -> Result<(), StoreError> {
+        if self.has_published && status.is_halted() {
+            return Ok(());
+        }
+        let store = self.line.store.engine().bypassing_gate();
+        let (engine, is_ahead, mut after) = (store.engine(), lost.is_some(), String::new());
+        if !status.is_halted() {
+            epochs::begin(
+                &engine,
+                &status.next(Cause::Rewind, Stage::Halted, &server.identity, self.line.clock.now()),
+            )
+            .await?;
+        }
+        let mut page = lost;
+        while let Some(lost) = page {
+            inbox::merge(&engine, marks::KIND, lost.iter().map(Mark::entry).collect()).await?;
+            page = self.continuity.lost_marks(store.as_ref(), &mut after).await?;
+        }
+        self.continuity.publish_restrictions(&engine, status, is_ahead).await?;
+        self.has_published = true;
+        Ok(())
+    }
+
+    /// Nothing is known to be lost, so requests continue meanwhile.
+    async fn record_promotion(&mut self, server: &Server) -> Result<(), StoreError> {
+        let engine = self.line.store.engine();
+        let _lock = continuity::lock(&engine).await?;
+        let status = epochs::status(self.line.store.as_ref()).await?;
+        let is_due = status.epochs.last().is_some_and(|epoch| server.identity.is_promotion_of(&epoch.server));
+        if is_due && status.counter(FENCE) == engine.continuity().fence() {
+            epochs::begin(
+                &engine,
+                &status.next(Cause::Promotion, Stage::Pending, &server.identity, self.line.clock.now()),
+            )
+            .await?;
+        }
+        self.continuity.publish_restrictions(&engine, &status, false).await?;
+        let status = Box::pin(record::complete(&self.line, &self.carriers)).await?;
+        self.continuity.adopt(&status).await
+    }
+}
+
+impl RestrictionCopier {
+    async fn keep_copying(&mut self, gate: &Gate) {
+        let mut changes = self.store.changes().watch();
+        loop {
+            let started = Instant::now();
+            let copied = self.copy_changed().await;
+            // A copy reads whole tables, so it gets at most a tenth of the time.
+            let backoff = if copied.is_ok() {
+                (started.elapsed() * 9).clamp(INTERVAL / 10, INTERVAL * 60)
+            } else {
+                INTERVAL
+            };
+            report(gate, "restrictions", copied);
+            sleep(backoff).await;
+            timeout(INTERVAL, changes.changed()).await.ok();
+        }
+    }
+
+    async fn copy_changed(&mut self) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        for table in tables() {
+            let counter = self.store.changes().epoch(table.changes);
+            if self.copied.get(table.kind) != Some(&counter) {
+                let copied = self.ledger.copy(self.store.as_ref(), table).await;
+                if copied.is_ok() {
+                    self.copied.insert(table.kind, counter);
+                }
+                result = result.and(copied);
+            }
+        }
+        result
+    }
+}
+
+async fn sync_marks(ledger: &Ledger, gate: &Gate) -> Result<(), StoreError> {
+    let unsynced = gate.unsynced();
+    if !unsynced.is_empty() {
+        ledger.merge(marks::KIND, unsynced.iter().map(Mark::entry).collect()).await?;
+        gate.synced(&unsynced);
+    }
+    Ok(())
+}
+
+/// Keeps a loop's problem for the doctor. The store itself reports outages of the database.
+fn report(gate: &Gate, task: &'static str, result: Result<(), StoreError>) {
+    let is_outage =
+        |error: &StoreError| task != "marks" && error.retryable() && !matches!(error, StoreError::Full(_));
+    let problem = result.err().filter(|error| !is_outage(error)).map(|error| error.to_string());
+    if gate.set_problem(task, problem.clone()) {
+        tracing::warn!(component = "node", task, problem, "Rewind detection is impaired; retrying");
+    }
+}
