@@ -107,7 +107,7 @@ pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: A
     let next = author.ingest(&api, &author.events(3)).await;
     assert_eq!((next.sequence_start, next.sequence_end), (Some(head + 1), Some(head + 3)));
     stop(node).await;
-    assert_eq!(fresh.verifies_store().await.json(0)["events"], head + 3);
+    assert_eq!(fresh.verifies_store().await.json(0)["events"], head + 4, "with the restore record");
 }
 
 pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<TestSite>) {

@@ -190,6 +190,14 @@ impl Node {
         until(async || self.said().contains(words)).await;
     }
 
+    /// Waits until the node has restarted itself once, and follows it to its new port.
+    pub(crate) async fn until_restarted(&mut self) {
+        let address =
+            || self.said().lines().skip_while(|line| !line.contains("Restarting")).find_map(address_in);
+        crate::site::until(async || address().is_some()).await;
+        self.address = address().unwrap();
+    }
+
     pub(crate) fn data(&self) -> &Path {
         &self.spec.data
     }

@@ -97,12 +97,7 @@ async fn verdict(site: &TestSite, node: &Node, files: &str) -> String {
     report["error"]["kind"].as_str().or(report["verdict"].as_str()).unwrap().to_owned()
 }
 
-async fn until_restarted(node: &Node) {
-    until(async || node.said().matches("Listening").count() == 2).await;
-}
-
-/// A node on a fixed port, which it keeps when it restarts itself.
-async fn on_same_port(mut node: Node) -> Node {
+async fn after_a_crash(mut node: Node) -> Node {
     node.kill();
     node.ended().await;
     node.again().await
@@ -110,7 +105,7 @@ async fn on_same_port(mut node: Node) -> Node {
 
 async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
-    let (person, author) = (admin(&site, &node), Author::known_to(&node.api()).await);
+    let author = Author::known_to(&node.api()).await;
     author.grow(&node.api(), 1).await;
     author.grow(&node.api(), 3).await;
     export(&site, &node, &author, "lost").await;
@@ -125,13 +120,14 @@ async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
         assert!(node.api().get("/metrics").await.text.contains("bowline_rewind_halted 1"));
     };
     assert_halted(&node).await;
-    let node = on_same_port(node).await;
+    let mut node = after_a_crash(node).await;
+    let person = admin(&site, &node);
     assert_halted(&node).await;
     assert_eq!(site.verify_store("data").await.json(1)["findings"][0]["kind"], "rewind");
     assert!(person.types("rewind accept").await.must(2).stderr.contains("nothing was accepted"));
 
     person.asks("rewind accept --yes").await;
-    until_restarted(&node).await;
+    node.until_restarted().await;
     author.grow(&node.api(), 3).await;
     export(&site, &node, &author, "current").await;
     assert_eq!(survivor(&records(&site, &node, &author).await[0], &author), json!([1, 4]));
@@ -140,7 +136,7 @@ async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
     {
         assert_eq!(verdict(&site, &node, files).await, expected, "{files}");
     }
-    person.asks("doctor --check rewind").await;
+    admin(&site, &node).asks("doctor --check rewind").await;
     site.assert_clean("data", 5).await;
 }
 
@@ -179,7 +175,7 @@ async fn records_supersede_exactly_the_lost_events(site: Arc<TestSite>) {
     assert_eq!(records(&site, &node, &author).await[0]["predecessor"], first["epoch"]);
     assert_eq!(verdict(&site, &node, "tuesday earlier records").await, "verified");
     assert_eq!(verdict(&site, &node, "mistake records").await, "superseded");
-    node = on_same_port(node).await;
+    node = after_a_crash(node).await;
     assert_eq!(records(&site, &node, &author).await.len(), 1, "a restart is not a loss");
 }
 
@@ -263,12 +259,12 @@ async fn numbers_that_another_node_reused_are_found(site: Arc<TestSite>) {
     stop(first).await;
     stop(late).await;
     rewind_to_first_event(&site).await;
-    let unaware = on_same_port(site.node("unaware").start().await).await;
+    let mut unaware = site.node("unaware").start().await;
     author.grow(&unaware.api(), 5).await;
     export(&site, &unaware, &author, "current").await;
 
     let _first = site.node("data").start().await;
-    until_restarted(&unaware).await;
+    unaware.until_restarted().await;
     let late = site.node("late").start().await;
     let [record] = records(&site, &late, &author).await.try_into().unwrap();
     assert_eq!(survivor(&record, &author), json!([1, 4]));

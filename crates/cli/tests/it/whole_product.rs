@@ -21,7 +21,7 @@ mod postgres {
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
     assert_passes(
         "--topology sqlite",
-        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again",
+        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds",
     )
     .await;
 }
@@ -33,7 +33,11 @@ async fn a_sqlite_cluster_keeps_the_guarantees(_: Arc<TestSite>) {
 async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
     let redis = Redis::start(&site.path("")).await;
     let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
-    assert_passes(&topology, "--only failed_call purchases disabled_endpoint an_edit_runs").await;
+    assert_passes(
+        &topology,
+        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover",
+    )
+    .await;
 }
 
 async fn planted_defects_are_found(site: Arc<TestSite>) {
