@@ -117,10 +117,16 @@ impl Report {
                 one.stream.tenant_id == *tenant_id
                     && record.supersedes(one.stream.store_id, one.number, one.at)
             };
-            if let Some(Position { stream, number, .. }) = self.positions.iter().find(is_lost) {
-                let RestoreRecord { cause, at, .. } = record;
+            if let Some(Position { stream, number, at: sequenced_at, .. }) =
+                self.positions.iter().find(is_lost)
+            {
+                let RestoreRecord { cause, at, abandoned, .. } = record;
+                let earlier = abandoned.values().filter(|began| *began > sequenced_at).min();
+                let earlier = earlier.map_or_else(String::new, |began| {
+                    format!(", unless an earlier loss had done so at or after {began}")
+                });
                 let message = format!(
-                    "event {number} of stream {stream} is superseded: the {cause} at {at} removed it from the log"
+                    "event {number} of stream {stream} is superseded: the {cause} at {at} removed it from the log{earlier}"
                 );
                 return Err(failure("superseded", *number, message));
             }

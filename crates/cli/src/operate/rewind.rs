@@ -92,10 +92,10 @@ async fn accept(context: &Context, text: &str, yes: YesArgs) -> Result<(), Failu
 }
 
 fn print(status: &RewindStatus) -> Result<(), Failure> {
-    output::table(
-        ["epoch", "began", "cause", "state", "rewound streams", "carried over from"],
-        status.epochs.iter().map(row),
-    )?;
+    for epoch in &status.epochs {
+        output::fields(fields(epoch))?;
+        output::line("")?;
+    }
     for loss in &status.losses {
         output::line(&format!(
             "stream {} ends at {}; acknowledged events up to {} are lost",
@@ -108,7 +108,7 @@ fn print(status: &RewindStatus) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(epoch: &LogEpoch) -> [String; 6] {
+fn fields(epoch: &LogEpoch) -> Vec<(&'static str, String)> {
     let is_loss = epoch.needs_acceptance || epoch.accepted_by.is_some();
     let state = match (epoch.is_recorded, epoch.needs_acceptance) {
         (false, true) => "halted",
@@ -117,10 +117,19 @@ fn row(epoch: &LogEpoch) -> [String; 6] {
         (true, false) if is_loss => "accepted",
         (true, false) => "no known loss",
     };
-    let (streams, sources) = match epoch.sources.as_slice() {
-        _ if !(is_loss && epoch.is_recorded) => ("-".to_owned(), "-".to_owned()),
-        [] => ("unknown".to_owned(), "nothing".to_owned()),
-        sources => (epoch.rewound_streams.to_string(), sources.join(", ")),
-    };
-    [epoch.id.to_string(), epoch.at.to_string(), epoch.cause.clone(), state.to_owned(), streams, sources]
+    let mut fields = vec![
+        ("epoch", epoch.id.to_string()),
+        ("began", epoch.at.to_string()),
+        ("cause", epoch.cause.clone()),
+        ("state", state.to_owned()),
+    ];
+    if is_loss && epoch.is_recorded {
+        let (streams, sources) = match epoch.sources.as_slice() {
+            [] => ("unknown".to_owned(), "nothing".to_owned()),
+            sources => (epoch.rewound_streams.to_string(), sources.join(", ")),
+        };
+        fields.extend([("rewound streams", streams), ("carried over from", sources)]);
+    }
+    fields.extend(epoch.abandoned.iter().map(|(id, at)| ("abandoned epoch", format!("{id} of {at}"))));
+    fields
 }

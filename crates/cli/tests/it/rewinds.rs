@@ -177,6 +177,13 @@ async fn records_supersede_exactly_the_lost_events(site: Arc<TestSite>) {
     assert_eq!(verdict(&site, &node, "mistake records").await, "superseded");
     node = after_a_crash(node).await;
     assert_eq!(records(&site, &node, &author).await.len(), 1, "a restart is not a loss");
+
+    node = restore(&site, node, "monday-backup").await;
+    records(&site, &node, &author).await;
+    let status = admin(&site, &node).types("rewind status").await;
+    assert!(status.must(0).stdout.contains(first["epoch"].as_str().unwrap()), "{status:?}");
+    let verified = admin(&site, &node).types("verify files mistake records --output json").await;
+    assert!(verified.must(1).stdout.contains("an earlier loss"), "{verified:?}");
 }
 
 async fn a_lost_revocation_is_a_loss_and_is_repeated(site: Arc<TestSite>) {

@@ -2,6 +2,8 @@
 //!
 //! Both routes work while the node is halted. Stored API keys cannot be checked then, so they need the administrator's own key.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{Action, ApiError, JsonBody, Principal};
@@ -61,6 +63,9 @@ pub struct LogEpoch {
     pub needs_acceptance: bool,
     /// Who accepted the loss.
     pub accepted_by: Option<String>,
+    /// The earlier epochs that this loss removed from the database, by ID, with the times when they began.
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub abandoned: BTreeMap<Uuid, Timestamp>,
 }
 
 /// The loss to accept.
@@ -83,6 +88,7 @@ impl From<Status> for RewindStatus {
             sources: epoch.sources,
             rewound_streams: epoch.rewound_streams,
             accepted_by: epoch.accepted_by,
+            abandoned: epoch.abandoned,
         });
         Self { is_halted, losses: Vec::new(), epochs: epochs.collect(), problem: None }
     }
