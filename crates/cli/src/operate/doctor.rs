@@ -87,6 +87,15 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
     if let (Some(_), Err(reason)) = (&options.database_url, &line.store) {
         fail_unread(&mut checked, reason);
     }
+    #[cfg(feature = "agents")]
+    if context.is_local() && bowline_coordinator::standby::is_stopped(context.data()) {
+        let is_unreachable = |checked: &&mut Checked| {
+            checked.finding.status == Status::Fail && checked.finding.cause.starts_with("no response")
+        };
+        for checked in checked.iter_mut().filter(is_unreachable) {
+            checked.finding = Finding::fail("this cluster member is stopped", "bowline cluster start");
+        }
+    }
     Ok(checked)
 }
 

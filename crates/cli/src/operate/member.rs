@@ -5,6 +5,7 @@
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use bowline_coordinator::{Error, releases, standby};
 use bowline_node::{Config, DataFolder};
@@ -52,4 +53,12 @@ pub(super) async fn wait_on_standby(config: &Config) -> Result<(), Failure> {
     waited.map_err(|error| {
         Failure::usage(error.to_string()).next("this member is stopped; `cluster start` starts it")
     })
+}
+
+/// Gives a member that was ordered to stop up to 30 seconds to close its stores. The caller reports a folder that stays locked.
+pub(super) async fn until_released(data: &Path) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while standby::is_stopped(data) && DataFolder::open(data).is_err() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

@@ -178,9 +178,14 @@ pub(super) async fn start(site: &Site<'_>) -> Outcome {
 pub(super) fn launch(data: &Path) -> Result<(), Failure> {
     let refuse = |problem: &dyn std::fmt::Display| {
         Failure::usage(format!("the node can't be started from here: {problem}"))
-            .next("start it with `caxton server start --config FILE`, or with its service manager")
+            .next("specify the node's data folder, or start it with `caxton server start --config FILE` or its service manager")
     };
-    let noted = fs::read(data.join(START_FILE)).map_err(|error| refuse(&error))?;
+    let noted = fs::read(data.join(START_FILE)).map_err(|error| {
+        refuse(&format!(
+            "the data folder {} has no running node and no saved command ({error})",
+            data.display()
+        ))
+    })?;
     let Start { folder, words, .. } = serde_json::from_slice(&noted).map_err(|error| refuse(&error))?;
     let program = std::env::current_exe().map_err(|error| refuse(&error))?;
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(data.join(LOG_FILE));

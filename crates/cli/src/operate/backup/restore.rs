@@ -74,6 +74,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         identity_file: options.identity.or_else(|| config.backup.identity_file.clone()),
         now: SystemClock.now(),
     };
+    #[cfg(feature = "agents")]
+    crate::operate::member::until_released(&config.data).await;
     let bar = bar(context, "read");
     let restored = until_interrupted(async {
         let mut progress = reporter(context, &bar);
@@ -96,7 +98,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             false => print_findings(findings)?,
         }
     }
-    let reported = report(context, restored.map_err(refused)?);
+    let restored = restored.map_err(refused)?;
+    let is_member = restored.parts.iter().any(|placed| placed.part == "cluster");
+    let reported = report(context, restored);
+    if is_member && matches!(restore.to, RestoreTo::DataFolder) && !context.is_json() {
+        output::talk("note: on SQLite, newer API keys return from any member that is not restored too");
+    }
     #[cfg(feature = "agents")]
     if bowline_coordinator::standby::is_stopped(&config.data) {
         output::talk(
@@ -158,9 +165,6 @@ fn report(context: &Context, restored: Restored) -> Outcome {
     output::fields(fields.into_iter().chain(parts))?;
     const REPEAT: &str = "The next start carries restrictions over and signs a restore record; then see `bowline rewind status`.";
     let made_at = restored.manifest.created_at;
-    if restored.parts.iter().any(|placed| placed.part == "cluster") {
-        output::talk("\nnote: on SQLite, newer API keys return from any member that is not restored too");
-    }
     output::talk(&match restored.key_ends {
         KeyEnds::CarriedOver(_) => {
             format!(

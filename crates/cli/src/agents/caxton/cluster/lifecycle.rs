@@ -56,6 +56,10 @@ pub(in crate::agents::caxton) async fn stop_all(site: &Site<'_>) -> Outcome {
                 async || standby::state(member, node).await.is_ok_and(|state| state != State::Running);
             wait(STOP_TIME_MAX, &format!("{node} has not stopped"), is_stopped).await?;
         }
+    } else {
+        output::talk(
+            "note: waiting for the members and starting them both require a member's machine and data folder",
+        );
     }
     let verb = if member.is_some() { "Stopped" } else { "Stopping" };
     report(
