@@ -122,12 +122,6 @@ impl ApprovalsPart {
         if let Some(secret) = self.configured_secret() {
             return Ok(secret.clone());
         }
-        if dependencies.store_is_shared {
-            tracing::warn!(
-                component = "approvals",
-                "approvals.secrets_key is not set: another process of this store can't sign for the people of this one"
-            );
-        }
         Ok(dependencies.keys.key(KEY_FILE)?)
     }
 }

@@ -113,16 +113,7 @@ impl DeliveryPart {
     fn secrets_key(&self, dependencies: &Dependencies<'_>) -> Result<[u8; 32], PartError> {
         let key = match &self.settings.secrets_key {
             Some(key) => key.clone(),
-            None => {
-                if dependencies.store_is_shared {
-                    tracing::warn!(
-                        component = "node",
-                        "triggers.secrets_key (BOWLINE_SECRETS_KEY) is not set: the other processes of this store can't \
-                         open the secrets of actions that this one keeps"
-                    );
-                }
-                dependencies.keys.key(KEY_FILE)?
-            }
+            None => dependencies.keys.key(KEY_FILE)?,
         };
         let name = "triggers.secrets_key (BOWLINE_SECRETS_KEY, or DATA/secrets.key)";
         parse_secrets_key(key.reveal()).map_err(|problem| PartError::Setting(format!("{name} {problem}")))

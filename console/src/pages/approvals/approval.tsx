@@ -96,7 +96,7 @@ export const approval = actorPage({
           )}
           {found.restoredAt && (
             <p class="problem">
-              The database was restored (<Time at={found.restoredAt} />
+              A restore or failover rewound the database (<Time at={found.restoredAt} />
               ). This request may already have been decided and acted on. Check that before you decide.
             </p>
           )}

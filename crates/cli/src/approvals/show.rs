@@ -134,7 +134,7 @@ pub(super) fn instance(data: Approval) -> Result<(), Failure> {
     output::fields(lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
     if let Some(at) = data.restored_at {
         output::line(&format!(
-            "warning: the database was restored at {at}; this request may already have been decided and acted on"
+            "warning: a restore or failover rewound the database at {at}; this request may already have been decided and acted on"
         ))?;
     }
     data.concerns.iter().try_for_each(|concern| output::line(&format!("warning: {}", whole(concern))))?;

@@ -73,7 +73,7 @@ fn rewind(facts: &Facts) -> Finding {
 fn replication(facts: &Facts) -> Finding {
     match &facts.replication {
         Err(reason) => Finding::skipped(reason),
-        Ok(None | Some(Replication { standbys: 0, .. })) => Finding::ok("no standby is connected"),
+        Ok(None | Some(Replication { standbys: 0, .. })) => Finding::nothing("no standby is connected"),
         Ok(Some(Replication { is_synchronous: true, .. })) => Finding::ok("commits wait for a standby"),
         Ok(Some(Replication { standbys, .. })) => Finding::warn(
             "every standby is asynchronous, so a failover can lose acknowledged data",
