@@ -836,6 +836,7 @@ export interface components {
       registration?: components["schemas"]["ApprovalRegistration"] | null;
       requester: components["schemas"]["NamedPerson"];
       requireVersion: boolean;
+      restoredAt?: string | null;
       seats?: components["schemas"]["ApprovalSeat"][];
       status: string;
       summary?: components["schemas"]["ApprovalSummaryLine"][] | null;
@@ -908,6 +909,7 @@ export interface components {
       commitments: components["schemas"]["ProvenCommitment"][];
       events: components["schemas"]["ProvenApprovalEvent"][];
       format: string;
+      restores?: Record<string, unknown>[];
       sequencer_keys: {
         [key: string]: string;
       };

@@ -812,6 +812,16 @@ export interface paths {
     post: operations["install_cluster_certificate"];
     delete?: never;
   };
+  "/api/v1/cluster/choose-log": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["choose_cluster_log"];
+    delete?: never;
+  };
   "/api/v1/cluster/compare-state": {
     parameters: {
       query?: never;
@@ -1480,6 +1490,36 @@ export interface paths {
     get: operations["queue_stats"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/restore-records": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_restore_records"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/rewinds": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_rewinds"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/rewinds/accept": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["accept_rewind"];
     delete?: never;
   };
   "/api/v1/schemas": {
@@ -3067,6 +3107,7 @@ export interface components {
       network: string;
       nodes: components["schemas"]["NodeStatus"][];
       payloads: components["schemas"]["Payloads"];
+      stalled?: string | null;
       store_id: string;
       tenant_id: string;
     };
@@ -3325,6 +3366,10 @@ export interface components {
       certificate: string;
       node: string;
     };
+    ClusterChooseLogRequest: {
+      node?: string | null;
+      separate?: boolean;
+    };
     ClusterDiagnosticsList: {
       data: components["schemas"]["ClusterNodeDiagnostics"][];
       silent: components["schemas"]["ClusterSilentNode"][];
@@ -3338,6 +3383,11 @@ export interface components {
     ClusterEventList: {
       data: components["schemas"]["ClusterEvent"][];
       next: string;
+    };
+    ClusterEventLog: {
+      holders: string[];
+      is_separate: boolean;
+      unreported: string[];
     };
     ClusterMember: {
       address: string;
@@ -3463,6 +3513,7 @@ export interface components {
       convergence_ms: number;
       default_organization?: string | null;
       disk_problem?: string | null;
+      event_log?: components["schemas"]["ClusterEventLog"] | null;
       is_replay_held: boolean;
       leader?: string | null;
       log_bytes: number;
@@ -4226,6 +4277,25 @@ export interface components {
       address: string;
       auth: string;
       loopback: boolean;
+      tls_or_proxy: boolean;
+    };
+    LogEpoch: {
+      abandoned: {
+        [key: string]: string;
+      };
+      accepted_by?: string | null;
+      at: string;
+      cause: string;
+      id: string;
+      is_recorded: boolean;
+      needs_acceptance: boolean;
+      rewound_streams: number;
+      sources: string[];
+    };
+    LostEvents: {
+      head: number;
+      lost_through: number;
+      stream: string;
     };
     MadeApiKey: {
       agentId: string;
@@ -4334,6 +4404,7 @@ export interface components {
     };
     NodeKeyState: "current" | "unfinished" | "superseded";
     NodeKeys: {
+      mismatches?: string[];
       secrets?: components["schemas"]["NodeKeyState"] | null;
       sequencer: components["schemas"]["NodeKeyState"];
     };
@@ -4688,6 +4759,10 @@ export interface components {
     ResetRequest: {
       start: components["schemas"]["StartRequest"];
     };
+    RestoreRecords: {
+      format: string;
+      records: Record<string, unknown>[];
+    };
     RetriedLetter: {
       event_id: string;
       follower?: string | null;
@@ -4723,6 +4798,15 @@ export interface components {
       made_revoked: number;
       message: string;
       success: boolean;
+    };
+    RewindAcceptance: {
+      epoch: string;
+    };
+    RewindStatus: {
+      epochs: components["schemas"]["LogEpoch"][];
+      is_halted: boolean;
+      losses: components["schemas"]["LostEvents"][];
+      problem?: string | null;
     };
     RollbackTarget: {
       blocked_by: string[];
@@ -6812,6 +6896,24 @@ export interface operations {
       };
     };
   };
+  choose_cluster_log: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ClusterChooseLogRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["ClusterOperation"];
+        };
+      };
+    };
+  };
   compare_cluster_state: {
     parameters: {
       query?: never;
@@ -8270,6 +8372,55 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Data_QueueStats"];
+        };
+      };
+    };
+  };
+  get_restore_records: {
+    parameters: {
+      query: {
+        tenant_id: string;
+        store_id?: string;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["RestoreRecords"];
+        };
+      };
+    };
+  };
+  get_rewinds: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["RewindStatus"];
+        };
+      };
+    };
+  };
+  accept_rewind: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["RewindAcceptance"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["RewindStatus"];
         };
       };
     };
