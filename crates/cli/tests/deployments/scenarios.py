@@ -30,7 +30,7 @@ def production_compose(site: Site) -> None:
     jobs.purchase(members, 2)
     first.bowline("cluster stop --all")
     first.bowline(f"backup restore --replace {SETTINGS}")
-    first.bowline("cluster start --verify")
+    first.execute("bowline", "cluster", "start", "--verify")
     first.bowline("rewind accept --yes")
     check_members(members)
     jobs.purchase(members, 2)

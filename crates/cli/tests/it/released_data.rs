@@ -230,6 +230,8 @@ async fn changed_responses(site: &TestSite, recording: &Recording, node: &Node) 
         if request["path"] == "/bridge/stats" {
             // The Accumulate simulator is not part of a recording.
             volatile.extend(["/endpoints/0/name", "/endpoints/0/breaker", "/last_error"].map(Value::from));
+            // The budget starts again on the day after the recording.
+            volatile.push("/spent_today".into());
         }
         changes.extend(
             losses(&released, &current, "", &volatile).iter().map(|loss| format!("{request} {loss}")),

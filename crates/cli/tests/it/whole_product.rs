@@ -74,7 +74,9 @@ async fn run(folder: &Path, options: &str) -> (bool, String) {
     command
         .arg(from_xtask("BOWLINE_TEST_PYTHON"))
         .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/product/run.py")]);
-    command.env("BOWLINE_TEST_ANVIL", from_xtask("BOWLINE_TEST_ANVIL"));
+    for name in ["BOWLINE_TEST_ANVIL", "BOWLINE_TEST_PG_BINDIR", "BOWLINE_TEST_PG_USER"] {
+        command.env(name, from_xtask(name));
+    }
     command.arg("--binary").arg(soak_binary().unwrap_or_else(|| env!("CARGO_BIN_EXE_bowline").to_owned()));
     let output = command.arg("--folder").arg(folder).args(options.split_whitespace()).output().await.unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

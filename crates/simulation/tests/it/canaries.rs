@@ -9,13 +9,13 @@ use crate::program;
 /// Seeds until a defect must have been found.
 const SEEDS_OF_DEFECT: u64 = 20;
 
-/// Runs seeds until one fails, which must be for that invariant.
+/// Runs seeds until one breaks that invariant. Lost pages can break another one first, depending on the schema.
 fn assert_found(defect: &str, invariant: &str) {
     let runs = (0..SEEDS_OF_DEFECT).map(|seed| run_one(program(), seed, &["--defect", defect]).unwrap());
-    let found = runs.into_iter().find(|ended| !ended.is_success);
+    let found = runs.into_iter().find(|ended| {
+        !ended.is_success && ended.stderr.contains(&format!("seed {} breaks {invariant}", ended.seed))
+    });
     let found = found.unwrap_or_else(|| panic!("{SEEDS_OF_DEFECT} seeds do not find the defect {defect}"));
-    let broken = format!("seed {} breaks {invariant}", found.seed);
-    assert!(found.stderr.contains(&broken), "expected `{broken}`:\n{}", found.stderr);
     let command = format!("cargo run -p bowline-simulation -- --seed {} --steps", found.seed);
     assert!(found.stderr.contains(&command), "no command that repeats it:\n{}", found.stderr);
 }

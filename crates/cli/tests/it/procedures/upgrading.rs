@@ -1,6 +1,7 @@
 //! Runs `docs/upgrading.md` on the data of the oldest release: upgrade, roll back, and upgrade again.
 //!
 //! The old binary is not available here, so a rollback counts as complete if it leaves exactly the old tables and migrations.
+//! It also leaves the tables that carry restrictions over to the next upgrade, which the old release ignores.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -64,15 +65,18 @@ pub(crate) async fn every_block_of_the_upgrading_page_runs(site: Arc<TestSite>) 
 /// The database's table definitions, applied migrations and number of events.
 async fn layout(site: &TestSite, database_url: Option<String>) -> Vec<String> {
     let common = "UNION SELECT name FROM schema_migrations UNION SELECT count(*) || ' events' FROM ves_events ORDER BY 1";
+    let carried = "('log_epochs', 'continuity_entries', 'released_holds')";
     let Some(url) = database_url else {
         let connection = rusqlite::Connection::open(site.path("data/bowline.db")).unwrap();
         let mut statement = connection
-            .prepare(&format!("SELECT sql FROM sqlite_schema WHERE sql NOT NULL {common}"))
+            .prepare(&format!(
+                "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND tbl_name NOT IN {carried} {common}"
+            ))
             .unwrap();
         return statement.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect();
     };
     let sql = format!(
-        "SELECT table_name || '.' || column_name FROM information_schema.columns WHERE table_schema = 'public' {common}"
+        "SELECT table_name || '.' || column_name FROM information_schema.columns WHERE table_schema = 'public' AND table_name NOT IN {carried} {common}"
     );
     let mut connection = PgConnection::connect(&url).await.unwrap();
     sqlx::query_scalar(sqlx::AssertSqlSafe(sql)).fetch_all(&mut connection).await.unwrap()
