@@ -25,6 +25,17 @@ pub struct Action {
     pub subject: String,
 }
 
+/// The actions that a rewind must not undo.
+const RESTRICTIONS: [&str; 7] = [
+    "agent_key.changed",
+    "agent_key.revoked",
+    "agent_key.rotated",
+    "api_key.revoked",
+    "erasure.requested",
+    "legal_hold.placed",
+    "legal_hold.released",
+];
+
 impl Principal {
     /// The credential's name in logs. An API key is named by the first digits of its hash, as in lists of API keys.
     pub fn who(&self) -> String {
@@ -42,9 +53,12 @@ impl Principal {
         }
     }
 
-    /// Writes an action of this principal into the audit log.
+    /// Writes an action of this principal into the audit log. A restriction is first copied to the data folder.
     pub async fn record(&self, store: &dyn LineStore, now: Timestamp, action: Action) {
         let Action { tenant_id, name, subject } = action;
+        if RESTRICTIONS.contains(&name) {
+            store.engine().continuity().until_copied().await;
+        }
         let subject: String = subject.chars().take(SUBJECT_CHARS_MAX).collect();
         let (actor, logged) = (self.who(), subject.clone());
         let entry = AuditEntry {

@@ -109,6 +109,7 @@ impl PeopleLock {
             self.desk.record_person_event(self.tenant_id, event).await?;
         }
         let is_saved = tables::people::save(&self.desk.0.engine, self.lease.clone(), row).await?;
+        self.desk.0.engine.continuity().until_copied().await;
         is_saved.then_some(()).ok_or_else(contended)
     }
 

@@ -227,19 +227,26 @@ impl ContinuityWatch {
 
 impl RestrictionCopier {
     async fn keep_copying(&mut self, gate: &Gate) {
-        let mut changes = self.store.changes().watch();
+        let (mut changes, mut requests) = (self.store.changes().watch(), gate.copy_requests());
         loop {
-            let started = Instant::now();
+            let (started, request) = (Instant::now(), *requests.borrow_and_update());
             let copied = self.copy_changed().await;
-            // A copy reads whole tables, so it gets at most a tenth of the time.
+            gate.set_copied(request);
+            // A copy reads whole tables, so it gets at most a tenth of the time unless a response waits for it.
             let backoff = if copied.is_ok() {
                 (started.elapsed() * 9).clamp(INTERVAL / 10, INTERVAL * 60)
             } else {
                 INTERVAL
             };
             report(gate, "restrictions", copied);
-            sleep(backoff).await;
-            timeout(INTERVAL, changes.changed()).await.ok();
+            let next = async {
+                sleep(backoff).await;
+                timeout(INTERVAL, changes.changed()).await.ok();
+            };
+            tokio::select! {
+                () = next => {}
+                _ = requests.changed() => {}
+            }
         }
     }
 

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bowline_types::{StreamId, Timestamp};
 use sqlx::{PgConnection, Row as _};
@@ -21,12 +22,18 @@ const LATEST_MAX: usize = 32;
 /// The streams whose marks can wait for a sync. It is reached only while the ledger cannot be written.
 const UNSYNCED_MAX: usize = 100_000;
 
+/// How long a response waits for the copy of its restriction.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Gate {
     memory: Mutex<Memory>,
     /// The number of reports since the gate was last open.
     alarms: watch::Sender<u64>,
+    /// The number of requests for a copy of the restrictions, and the last one that was served.
+    copy_requests: watch::Sender<u64>,
+    copied: watch::Sender<u64>,
     /// Set if the server does not reveal its timeline.
     pub(super) lacks_timeline: AtomicBool,
 }
@@ -88,6 +95,29 @@ impl Gate {
                 memory.unsynced.remove(&mark.stream);
             }
         }
+    }
+
+    /// Waits for a copy of the committed restrictions, because a failover loses exactly the newest ones. Call it before
+    /// acknowledging one. The restriction is in effect either way, so a failed copy is only reported to the doctor.
+    pub async fn until_copied(&self) {
+        let (mut ticket, mut copied) = (0, self.copied.subscribe());
+        self.copy_requests.send_modify(|requests| {
+            *requests += 1;
+            ticket = *requests;
+        });
+        if self.copy_requests.receiver_count() > 0 {
+            tokio::time::timeout(COPY_WAIT_MAX, copied.wait_for(|served| *served >= ticket)).await.ok();
+        }
+    }
+
+    /// The requests of [`Self::until_copied`], for the task that copies.
+    pub fn copy_requests(&self) -> watch::Receiver<u64> {
+        self.copy_requests.subscribe()
+    }
+
+    /// Ends the wait of the requests up to this one.
+    pub fn set_copied(&self, request: u64) {
+        self.copied.send_replace(request);
     }
 
     /// The marks that the ledger lacks.
