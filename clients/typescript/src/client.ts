@@ -3,6 +3,7 @@
 // Every call may be sent twice, so a call without an answer is repeated. The client follows no redirect, since the API key
 // would go along, and believes nothing that it can check: see `verifyReceipt`, `verifyProof` and `verifyExport`.
 
+import { ActionMethods, type Cause, type RequestOptions, idOf } from "./actions.js";
 import { type Json, canonical, parseStored } from "./canonical.js";
 import type { Commitment, Proof, Receipt, SequencerKeys } from "./proofs.js";
 import {
@@ -43,6 +44,8 @@ export class ApiError extends Error {
     readonly code = "",
     /** Seconds that the node asks to wait. */
     readonly retryAfter?: number,
+    /** What the node adds for programs, such as the invalid `field`. */
+    readonly details: Readonly<Record<string, Json>> = {},
   ) {
     super(status === undefined ? message : `${status} ${code}: ${message}`);
   }
@@ -99,22 +102,19 @@ export class Appended {
   }
 }
 
-interface Call {
-  readonly method?: string;
-  readonly query?: Readonly<Record<string, string | number>>;
-  readonly body?: unknown;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly signal?: AbortSignal | undefined;
-}
-
 /** A node and an API key. */
-export class Client {
+export class Client extends ActionMethods {
   readonly #url: string;
   readonly #headers: Readonly<Record<string, string>>;
 
-  constructor(url = "http://127.0.0.1:8080", options: { apiKey?: string } = {}) {
+  /** A key for all organizations needs `organization` for actions, approvals and stories. */
+  constructor(url = "http://127.0.0.1:8080", options: { apiKey?: string; organization?: string } = {}) {
+    super();
     this.#url = url.replace(/\/+$/, "");
-    this.#headers = options.apiKey ? { authorization: `ApiKey ${options.apiKey.trim()}` } : {};
+    this.#headers = {
+      ...(options.apiKey ? { authorization: `ApiKey ${options.apiKey.trim()}` } : {}),
+      ...(options.organization ? { "x-organization-id": options.organization } : {}),
+    };
   }
 
   /**
@@ -145,17 +145,17 @@ export class Client {
   }
 
   /**
-   * Appends signed events of one agent and one stream, in their order.
+   * Appends signed events of one agent and one stream, in their order. They join the story of `causedBy`.
    *
    * A request without an answer is sent again with the same events, which the node takes once. If this throws, some of the
    * events may be on the line; append the same ones again to find out.
    */
-  async append(events: readonly SignedEvent[]): Promise<Appended> {
+  async append(events: readonly SignedEvent[], { causedBy }: { causedBy?: Cause } = {}): Promise<Appended> {
     const receipts = new Map<string, Receipt>();
     const rejections: Rejection[] = [];
     for (let start = 0; start < events.length; start += BATCH_EVENTS_MAX) {
       const batch = events.slice(start, start + BATCH_EVENTS_MAX);
-      const body = { agentId: batch[0]?.source_agent_id, events: batch };
+      const body = { agentId: batch[0]?.source_agent_id, events: batch, ...(causedBy === undefined ? {} : { causedBy: idOf(causedBy) }) };
       const answer = await this.#json<{ receipts?: Receipt[]; rejections?: WireRejection[] }>("ves/events/ingest", {
         method: "POST",
         body,
@@ -311,18 +311,23 @@ export class Client {
     return this.#json("ves/head", { query: named(stream) });
   }
 
-  async #json<T>(path: string, call: Call = {}): Promise<T> {
-    const text = await retried(async () => {
+  async #json<T>(path: string, call: RequestOptions = {}): Promise<T> {
+    return parseStored(await this.responseText(path, call)) as unknown as T;
+  }
+
+  protected responseText(path: string, call: RequestOptions): Promise<string> {
+    const attempt = async (): Promise<string> => {
+      call.signal?.throwIfAborted();
       const response = await this.#send(path, call);
       return response.text().catch((error: unknown) => {
         throw new ApiError(`the answer broke off: ${cause(error)}`);
       });
-    });
-    return parseStored(text) as unknown as T;
+    };
+    return call.once ? attempt() : retried(attempt);
   }
 
-  async #send(path: string, { method = "GET", query = {}, body, headers = {}, signal }: Call): Promise<Response> {
-    const url = new URL(`${this.#url}/api/v1/${path}`);
+  async #send(path: string, { method = "GET", query = {}, body, headers = {}, signal }: RequestOptions): Promise<Response> {
+    const url = new URL(this.#url + (path.startsWith("/") ? path : `/api/v1/${path}`));
     for (const [name, value] of Object.entries(query)) url.searchParams.set(name, String(value));
     const written = body === undefined ? {} : { body: canonical(body as Json) };
     const type: Record<string, string> = body === undefined ? {} : { "content-type": "application/json" };
@@ -379,13 +384,15 @@ export function refusal(response: Response, text: string): ApiError {
   const asked = response.headers.get("retry-after") ?? "";
   const retryAfter = /^\d+$/.test(asked) ? Number(asked) : undefined;
   let [code, message] = ["", text.slice(0, 200) || response.statusText];
+  let details: Record<string, Json> = {};
   try {
-    const told = JSON.parse(text) as { error: string | { code: string; message: string }; code: string };
+    const told = JSON.parse(text) as { error: string | { code: string; message: string; details?: typeof details }; code: string };
     [code, message] = typeof told.error === "string" ? [told.code, told.error] : [told.error.code, told.error.message];
+    if (typeof told.error !== "string") details = told.error.details ?? {};
   } catch {
     // Something between the client and the node answered.
   }
-  return new ApiError(message, response.status, String(code).toUpperCase(), retryAfter);
+  return new ApiError(message, response.status, String(code).toUpperCase(), retryAfter, details);
 }
 
 async function retried<T>(call: () => Promise<T>): Promise<T> {
@@ -393,7 +400,7 @@ async function retried<T>(call: () => Promise<T>): Promise<T> {
     try {
       return await call();
     } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
+      if (!(error instanceof ApiError) || error.details["reason"] === "open_calls") throw error;
       await pause(error, failures);
     }
   }

@@ -1,5 +1,7 @@
 // A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks.
 
+export type { Approval, CallState, Cause, Story, StoryStatus, StoryStep, StorySummary } from "./actions.js";
+export { Call, CallError, CallFailed, CallTimeout, CallUnknown } from "./actions.js";
 export { type Json, canonical, parse, parseStored } from "./canonical.js";
 export { ChainClient, ChainError, OutcomeUnknown, type TransactionReceipt } from "./chain.js";
 export { ApiError, Appended, Client, Rejected, type Rejection, type SequencedEvent } from "./client.js";

@@ -36,12 +36,28 @@ impl Client {
     /// The last failure of a batch, with the pauses of [`Retries`](crate::Retries) between its attempts. Some of the events may be on
     /// the line then: append the same ones again to find out.
     pub async fn append(&self, events: &[Envelope]) -> Result<Appended, ApiError> {
+        self.append_batches(events, "").await
+    }
+
+    /// Like [`append`](Self::append), and the events join the story of the event or call with the ID `cause`.
+    ///
+    /// # Errors
+    /// Those of [`append`](Self::append).
+    pub async fn append_caused_by(&self, events: &[Envelope], cause: &str) -> Result<Appended, ApiError> {
+        self.append_batches(events, &format!(",\"causedBy\":{}", serde_json::Value::from(cause))).await
+    }
+
+    /// `members` is JSON text that continues each request's object.
+    async fn append_batches(&self, events: &[Envelope], members: &str) -> Result<Appended, ApiError> {
         let mut appended = Appended::default();
         for (number, batch) in events.chunks(BATCH_EVENTS_MAX).enumerate() {
             let Some(first) = batch.first() else { continue };
             let texts: Vec<String> = batch.iter().map(Envelope::to_json).collect();
-            let body =
-                format!("{{\"agentId\":\"{}\",\"events\":[{}]}}", first.source_agent_id, texts.join(","));
+            let body = format!(
+                "{{\"agentId\":\"{}\",\"events\":[{}]{members}}}",
+                first.source_agent_id,
+                texts.join(",")
+            );
             let answer: Answer = self.retried(&Call::ingest(body.into())).await?;
             for receipt in answer.receipts {
                 let receipt = Receipt::parse(receipt.get())

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bowline_types::Secret;
+use bowline_types::{Secret, TenantId};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Response, Url};
 use serde::de::DeserializeOwned;
@@ -73,6 +73,18 @@ impl Client {
         let http = builder(&base).build();
         let http = http.map_err(|error| ApiError::NoClient { problem: error.to_string() })?;
         Ok(Self { http, base, api_key })
+    }
+
+    /// Names the organization of actions, approvals and stories, which a key for all organizations must do.
+    ///
+    /// # Errors
+    /// Those of [`new`](Self::new).
+    pub fn with_organization(self, organization: TenantId) -> Result<Self, ApiError> {
+        let value = HeaderValue::from_str(&organization.to_string())
+            .map_err(|error| ApiError::NoClient { problem: error.to_string() })?;
+        let headers = [(HeaderName::from_static("x-organization-id"), value)].into_iter().collect();
+        let http = builder(&self.base).default_headers(headers).build();
+        Ok(Self { http: http.map_err(|error| ApiError::NoClient { problem: error.to_string() })?, ..self })
     }
 
     /// Sends the call and returns the whole answer.

@@ -56,7 +56,7 @@ pub enum ApiError {
         /// The reason.
         problem: String,
     },
-    /// The API key can't be a header's value.
+    /// Nothing was sent: the API key is not a valid header value, or the decision is unavailable.
     #[error("{problem}")]
     Unsendable {
         /// The reason.

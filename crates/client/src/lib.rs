@@ -8,6 +8,9 @@
 //! [`Retries`] for the next pause. A receiver of webhooks checks them with [`Webhook::verify`].
 //! [`encrypt_event`] and [`DecryptionKey`] keep a payload secret from the server.
 //!
+//! [`Client::call_action`] calls a named action, [`Client::approve`] decides its request, [`Client::wait_for_call`] returns its
+//! result, and [`Client::prove`] its proof. [`Client::append_caused_by`] adds events to its [`Story`].
+//!
 //! ```no_run
 //! use bowline_client::answers::Head;
 //! use bowline_client::{ApiError, ApiKey, Call, Client, Url};
@@ -21,9 +24,11 @@
 //! }
 //! ```
 
+mod actions;
 mod agent_key;
 pub mod answers;
 mod append;
+mod approvals;
 mod call;
 mod client;
 mod consumer;
@@ -36,10 +41,13 @@ mod remedy;
 mod retries;
 #[cfg(feature = "socket")]
 mod socket;
+mod stories;
 mod webhook;
 
+pub use actions::{ActionCall, ActionRequest, CallProblem, CallState, WaitError};
 pub use agent_key::PossessionProof;
 pub use append::Appended;
+pub use approvals::Approval;
 pub use call::Call;
 pub use client::{ApiKey, Client, is_loopback};
 pub use consumer::{Batch, Consumer};
@@ -53,4 +61,5 @@ pub use reqwest::Url;
 pub use retries::{ATTEMPTS_MAX, Retries};
 #[cfg(feature = "socket")]
 pub use socket::Socket;
+pub use stories::{Page, Story, StoryStep, StorySummary};
 pub use webhook::{Webhook, WebhookError};

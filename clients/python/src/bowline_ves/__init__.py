@@ -1,5 +1,7 @@
 """A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks."""
 
+from .actions import Approval, Call, CallError, CallFailed, CallState, CallTimeout, CallUnknown, Story, StoryStatus, StorySummary
+from .async_client import AsyncCall, AsyncClient
 from .canonical import Json, canonical, parse, parse_stored
 from .chain import ChainClient, ChainError, OutcomeUnknown
 from .client import ApiError, Appended, Client, Rejected
@@ -17,6 +19,15 @@ __all__ = [
     "Agent",
     "ApiError",
     "Appended",
+    "Approval",
+    "AsyncCall",
+    "AsyncClient",
+    "Call",
+    "CallError",
+    "CallFailed",
+    "CallState",
+    "CallTimeout",
+    "CallUnknown",
     "ChainClient",
     "ChainError",
     "Client",
@@ -31,6 +42,9 @@ __all__ = [
     "Report",
     "SequencerKeys",
     "SignedTransaction",
+    "Story",
+    "StoryStatus",
+    "StorySummary",
     "Stream",
     "VerificationError",
     "Wallet",

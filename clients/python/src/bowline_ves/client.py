@@ -17,6 +17,7 @@ from datetime import datetime, timezone
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
+from .actions import ActionMethods, Cause, id_of
 from .canonical import canonical, parse_stored
 from .signing import Agent, Event, Stream, VerificationError, sha256, sized, u32, unhex, uuid_bytes
 
@@ -43,6 +44,8 @@ class ApiError(Exception):
         self.code = code
         #: Seconds that the node asks to wait.
         self.retry_after = retry_after
+        #: What the node adds for programs, such as the invalid `field`.
+        self.details: dict[str, Any] = {}
 
     @property
     def retryable(self) -> bool:
@@ -84,14 +87,24 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
         return None
 
 
-class Client:
+class Client(ActionMethods):
     """A node and an API key. It may be used by several threads."""
 
-    def __init__(self, url: str = "http://127.0.0.1:8080", api_key: str | None = None, timeout: float = 60.0) -> None:
+    def __init__(
+        self,
+        url: str = "http://127.0.0.1:8080",
+        api_key: str | None = None,
+        timeout: float = 60.0,
+        *,
+        organization: str | None = None,
+    ) -> None:
+        """A key for all organizations needs `organization` for actions, approvals and stories."""
         self._url = url.rstrip("/")
         self._headers = {"User-Agent": f"bowline-ves-python/{VERSION}"}
         if api_key:
             self._headers["Authorization"] = f"ApiKey {api_key.strip()}"
+        if organization:
+            self._headers["X-Organization-ID"] = organization
         self._timeout = timeout
         self._opener = _opener(self._url)
 
@@ -118,8 +131,8 @@ class Client:
         }
         self._json("POST", "agents/keys", body=body)
 
-    def append(self, events: Sequence[Event]) -> Appended:
-        """Appends signed events of one agent and one stream, in their order.
+    def append(self, events: Sequence[Event], *, caused_by: Cause | None = None) -> Appended:
+        """Appends signed events of one agent and one stream, in their order. They join the story of `caused_by`.
 
         A request without an answer is sent again with the same events, which the node takes once. If this raises, some
         of the events may be on the line; append the same ones again to find out.
@@ -128,6 +141,8 @@ class Client:
         for start in range(0, len(events), BATCH_EVENTS_MAX):
             batch = list(events[start : start + BATCH_EVENTS_MAX])
             body = {"agentId": batch[0]["source_agent_id"], "events": batch}
+            if caused_by is not None:
+                body["causedBy"] = id_of(caused_by)
             answer = self._json("POST", "ves/events/ingest", body=body)
             for receipt in answer.get("receipts") or []:
                 appended.receipts[receipt["eventId"]] = receipt
@@ -252,15 +267,22 @@ class Client:
                     kind, data = "", []
 
     def _json(self, method: str, path: str, query: dict[str, Any] | None = None, body: Any = None) -> Any:
+        return parse_stored(self._request(method, path, query, body))
+
+    def _request(
+        self, method: str, path: str, query: dict[str, Any] | None = None, body: Any = None, once: bool = False
+    ) -> bytes:
         failures = 0
         while True:
             try:
                 with self._send(method, path, query, body) as response:
-                    return parse_stored(response.read())
+                    return response.read()
             except ApiError as refused:
                 error = refused
             except _BROKEN as broken:
                 error = ApiError(f"the answer broke off: {broken}")
+            if once or error.details.get("reason") == "open_calls":
+                raise error
             failures += 1
             _pause(error, failures)
 
@@ -282,7 +304,7 @@ class Client:
         body: Any = None,
         headers: dict[str, str] | None = None,
     ) -> http.client.HTTPResponse:
-        url = f"{self._url}/api/v1/{path}" + (f"?{urlencode(query)}" if query else "")
+        url = self._url + (path if path.startswith("/") else f"/api/v1/{path}") + (f"?{urlencode(query)}" if query else "")
         request = urllib.request.Request(url, method=method, headers={**self._headers, **(headers or {})})
         if body is not None:
             request.data = canonical(body)
@@ -318,7 +340,10 @@ def _refusal(answer: urllib.error.HTTPError) -> ApiError:
     try:
         told = json.loads(text)
         inner = told["error"] if isinstance(told["error"], dict) else {"code": told["code"], "message": told["error"]}
-        return ApiError(inner["message"], answer.code, str(inner["code"]).upper(), retry_after)
+        error = ApiError(inner["message"], answer.code, str(inner["code"]).upper(), retry_after)
+        if isinstance(inner.get("details"), dict):
+            error.details = inner["details"]
+        return error
     except (ValueError, KeyError, TypeError):
         return ApiError(text[:200] or answer.reason, answer.code, "", retry_after)
 

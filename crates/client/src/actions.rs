@@ -1,0 +1,193 @@
+//! Calls of named actions.
+//!
+//! A call is resent with its idempotency key until the node responds. Waiting returns `Ok` only for a call that succeeded.
+
+use std::time::{Duration, Instant};
+
+use bowline_types::{EventId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{ApiError, Call, Client, Retries};
+
+/// Less than the node's limit for one request.
+pub(crate) const POLL_MAX: Duration = Duration::from_secs(20);
+
+/// The arguments of a call, and the key that identifies it.
+#[derive(Debug, Clone, Serialize)]
+pub struct ActionRequest {
+    arguments: Value,
+    idempotency_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caused_by: Option<String>,
+}
+
+/// A call of a named action.
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct ActionCall {
+    /// Also the receiver's idempotency key.
+    pub id: String,
+    /// The action's name.
+    pub action: String,
+    /// Who called.
+    pub caller: String,
+    /// The state when it was read.
+    pub state: CallState,
+    /// Its `action.requested` event.
+    pub event_id: EventId,
+    /// The first event of its story.
+    pub story_id: EventId,
+    /// Its approval request, if it needs one.
+    pub approval_id: Option<String>,
+    /// `None` after an erasure.
+    pub arguments: Option<Value>,
+    /// The receiver's response.
+    pub result: Option<Value>,
+    /// The status of that response.
+    pub http_status: Option<u16>,
+    /// Why it did not succeed, or why it is waiting.
+    pub error: Option<CallProblem>,
+    /// The number of attempts.
+    pub attempts: u32,
+    /// When it was accepted.
+    pub created_at: Timestamp,
+}
+
+/// The state of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CallState {
+    /// A person has yet to decide.
+    AwaitingApproval,
+    /// It is queued or in backoff.
+    Waiting,
+    /// It is in flight.
+    Running,
+    /// It took effect.
+    Succeeded,
+    /// It had no effect, and can be retried.
+    Failed,
+    /// It was not approved.
+    Rejected,
+    /// It had no effect, and never will.
+    Cancelled,
+    /// It may have taken effect. States of later releases are also read as this one.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Why a call did not succeed.
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct CallProblem {
+    /// A stable code, such as `REJECTED`.
+    pub code: String,
+    /// The cause, or the reviewer's reason.
+    pub message: String,
+}
+
+/// Why [`Client::wait_for_call`] did not return a successful call.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WaitError {
+    /// The call failed, or was rejected or cancelled. It had no effect.
+    #[error("call {} had no effect: {}", .0.id, .0.error.as_ref().map_or("", |error| &error.message))]
+    Failed(Box<ActionCall>),
+    /// The call may have taken effect. Do not repeat it with a new key.
+    #[error("the outcome of call {} is unknown", .0.id)]
+    Unknown(Box<ActionCall>),
+    /// The call is still open, and can still succeed.
+    #[error("call {} has not ended yet", .0.id)]
+    Timeout(Box<ActionCall>),
+    /// The call could not be read.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Data<T> {
+    pub(crate) data: T,
+}
+
+impl ActionRequest {
+    /// `arguments` is a JSON object. Derive the key from the work, such as an order's ID, so that it survives a restart.
+    pub fn new(arguments: Value, idempotency_key: impl Into<String>) -> Self {
+        Self { arguments, idempotency_key: idempotency_key.into(), caused_by: None }
+    }
+
+    /// Joins the story of the event or call with this ID.
+    #[must_use]
+    pub fn caused_by(self, id: impl ToString) -> Self {
+        Self { caused_by: Some(id.to_string()), ..self }
+    }
+}
+
+impl Client {
+    /// Starts a call, or returns the one that has the request's key.
+    ///
+    /// # Errors
+    /// 400 for invalid arguments, 403 for an unlisted caller, 409 for a key with other arguments and 429 for too many open
+    /// calls. After a connection failure or 5xx, repeat the same request.
+    pub async fn call_action(&self, name: &str, request: &ActionRequest) -> Result<ActionCall, ApiError> {
+        let (call, mut retries) =
+            (Call::post(&["api", "v1", "actions", name, "calls"], request)?, Retries::default());
+        loop {
+            let error = match self.json(&call).await {
+                Ok(Data { data }) => return Ok(data),
+                Err(error) => error,
+            };
+            let is_quota = matches!(&error, ApiError::Refused { details: Some(details), .. } if details["reason"] == "open_calls");
+            tokio::time::sleep(retries.pause_after(&error).filter(|_| !is_quota).ok_or(error)?).await;
+        }
+    }
+
+    /// Reads a call.
+    ///
+    /// # Errors
+    /// Those of [`retried`](Self::retried).
+    pub async fn get_call(&self, id: &str) -> Result<ActionCall, ApiError> {
+        self.retried(&Call::get(&["api", "v1", "calls", id])).await.map(|Data { data }| data)
+    }
+
+    /// Waits until a call has succeeded. The timeout is rounded up to seconds, and does not cancel the call.
+    ///
+    /// # Errors
+    /// Every other outcome is a [`WaitError`].
+    pub async fn wait_for_call(&self, id: &str, timeout: Duration) -> Result<ActionCall, WaitError> {
+        let started = Instant::now();
+        loop {
+            let secs = timeout.saturating_sub(started.elapsed()).min(POLL_MAX).as_millis().div_ceil(1_000);
+            let Data::<ActionCall> { data: call } =
+                self.retried(&Call::get(&["api", "v1", "calls", id]).query("wait", Some(secs))).await?;
+            let error = match call.state {
+                CallState::Succeeded => return Ok(call),
+                CallState::Failed | CallState::Rejected | CallState::Cancelled => WaitError::Failed,
+                CallState::Unknown => WaitError::Unknown,
+                _ if started.elapsed() >= timeout => WaitError::Timeout,
+                CallState::AwaitingApproval | CallState::Waiting | CallState::Running => continue,
+            };
+            return Err(error(Box::new(call)));
+        }
+    }
+
+    /// Prevents further attempts. Check the returned state: a running call can still succeed.
+    ///
+    /// # Errors
+    /// Those of [`retried`](Self::retried).
+    pub async fn cancel_call(&self, id: &str, reason: &str) -> Result<ActionCall, ApiError> {
+        let call = Call::post(&["api", "v1", "calls", id, "cancel"], &json!({ "reason": reason }))?;
+        self.retried(&call).await.map(|Data { data }| data)
+    }
+
+    /// Requeues a failed call, or an unknown call of an idempotent action.
+    ///
+    /// # Errors
+    /// Those of [`json`](Self::json).
+    pub async fn retry_call(&self, id: &str) -> Result<ActionCall, ApiError> {
+        self.json(&Call::post(&["api", "v1", "calls", id, "retry"], &json!({}))?)
+            .await
+            .map(|Data { data }| data)
+    }
+}

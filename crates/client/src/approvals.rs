@@ -1,0 +1,91 @@
+//! Reads and decides approval requests on the node's main address.
+//!
+//! A decision names the version that was read, and is sent once. To decide as a person, use their session token as the API key.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::actions::Data;
+use crate::{ApiError, Call, Client, Page};
+
+const PATH: &[&str] = &["approvals", "api", "v1", "workflow-instances"];
+
+/// An approval request.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Approval {
+    /// The ID.
+    pub id: String,
+    /// The title.
+    pub title: String,
+    /// Such as `PENDING`, `APPROVED` or `REJECTED`.
+    pub status: String,
+    /// The workflow's name.
+    pub workflow_name: String,
+    /// What is being approved.
+    pub data: Value,
+    /// Increases with each change.
+    pub version: u64,
+    available_transitions: Vec<Transition>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Transition {
+    to_state: u8,
+    intent: String,
+}
+
+impl Client {
+    /// Reads an approval request.
+    ///
+    /// # Errors
+    /// Those of [`retried`](Self::retried).
+    pub async fn approval(&self, id: &str) -> Result<Approval, ApiError> {
+        self.retried(&Call::get(&[PATH, &[id]].concat())).await.map(|Data { data }| data)
+    }
+
+    /// A page of the requests that await this credential's decision.
+    ///
+    /// # Errors
+    /// Those of [`retried`](Self::retried).
+    pub async fn approval_inbox(&self, cursor: Option<&str>) -> Result<Page<Approval>, ApiError> {
+        self.retried(&Call::get(&[PATH, &["my-assigned"]].concat()).query("cursor", cursor)).await
+    }
+
+    /// Approves a request as this credential read it.
+    ///
+    /// # Errors
+    /// 409 if it has changed, or [`ApiError::Unsendable`] unless exactly one approving transition was available.
+    pub async fn approve(&self, approval: &Approval, comment: Option<&str>) -> Result<Approval, ApiError> {
+        self.decide(approval, "approve", comment).await
+    }
+
+    /// Rejects a request. The caller of an action receives the reason.
+    ///
+    /// # Errors
+    /// As for [`approve`](Self::approve).
+    pub async fn reject(&self, approval: &Approval, reason: &str) -> Result<Approval, ApiError> {
+        self.decide(approval, "reject", Some(reason)).await
+    }
+
+    async fn decide(
+        &self,
+        approval: &Approval,
+        intent: &str,
+        comment: Option<&str>,
+    ) -> Result<Approval, ApiError> {
+        let mut matching =
+            approval.available_transitions.iter().filter(|transition| transition.intent == intent);
+        let (Some(transition), None) = (matching.next(), matching.next()) else {
+            return Err(ApiError::Unsendable {
+                problem: "this decision is unavailable to the credential, or ambiguous",
+            });
+        };
+        let body = json!({ "toState": transition.to_state, "version": approval.version, "comment": comment });
+        self.json(&Call::post(&[PATH, &[&approval.id, "transition"]].concat(), &body)?)
+            .await
+            .map(|Data { data }| data)
+    }
+}
