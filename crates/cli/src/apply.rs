@@ -1,8 +1,10 @@
 //! `bowline apply`: creates or updates the resources of one file, by name.
 //!
 //! Planning only reads, and covers the whole file before the first write. The writes are not one transaction: after a failure,
-//! applying the file again continues with what still differs. Nothing is ever deleted.
+//! applying the file again continues with what still differs. Only `--prune` deletes, after all writes.
 
+#[cfg(feature = "triggers")]
+mod actions;
 #[cfg(feature = "agents")]
 mod agents;
 mod api;
@@ -10,6 +12,9 @@ mod api;
 mod contracts;
 mod difference;
 mod file;
+#[cfg(feature = "triggers")]
+mod inbound;
+mod inventory;
 #[cfg(feature = "triggers")]
 mod references;
 mod schemas;
@@ -29,6 +34,7 @@ use serde_json::{Value, json};
 use self::api::Api;
 use self::difference::{Difference, differences};
 use self::file::{Kind, Resource};
+use self::inventory::{Inventory, Orphan};
 use self::variables::Variables;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -43,6 +49,9 @@ pub(crate) struct Options {
     /// Validate the file and show the differences without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Delete the resources that this file created and no longer names
+    #[arg(long)]
+    prune: bool,
     /// Also update resources that contain secrets, which cannot be compared with the stored ones
     #[arg(long)]
     update_secrets: bool,
@@ -92,32 +101,104 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     })
 }
 
-async fn apply(context: &Context, options: &Options, content: Value, variables: &Variables) -> Outcome {
+async fn apply(context: &Context, options: &Options, mut content: Value, variables: &Variables) -> Outcome {
+    let identity = inventory::identity(file::take_id(&mut content)?, &options.file);
     let resources = file::resources(content, &options.file)?;
-    let api = Api::connect(context, options.organization).await?;
+    let api = Api::connect(context, options).await?;
+    let mut inventory = Inventory::load(&api, identity, options.prune).await?;
+    let mut orphans = match inventory.orphans(&api, &resources).await {
+        Err(failure) if !options.prune => {
+            warn(variables, "cannot check for resources that the file no longer names", &failure);
+            None
+        }
+        orphans => Some(orphans?),
+    };
+    let pruned: Vec<_> =
+        orphans.iter().flatten().filter(|orphan| options.prune && orphan.obstacle.is_none()).collect();
     let mut plans = Vec::new();
     for resource in &resources {
-        let planned = Box::pin(plan(&api, resource, &resources)).await;
+        let planned = Box::pin(plan(&api, resource, &resources, &pruned)).await;
         plans.push(planned.map_err(|failure| resource.failed(failure, "nothing was changed"))?);
     }
-    let mut reports = Vec::new();
-    for (resource, mut plan) in resources.iter().zip(plans) {
-        if plan.is_needed(options) && !options.dry_run {
-            let written = Box::pin(write(&api, resource.kind, &mut plan)).await;
-            written.map_err(|failure| resource.failed(failure, "the resources before it were applied"))?;
+    check_quotas(&api, &resources, &plans).await?;
+    let (mut reports, mut orphan_reports, mut written) = (Vec::new(), Vec::new(), Vec::new());
+    let execution = async {
+        if !options.dry_run {
+            match inventory.protect(&api, &resources).await {
+                // A `write` key can apply triggers, but cannot change the records.
+                Err(failure) if failure.exit == Exit::NotAllowed => {
+                    warn(variables, "another file can still prune some of these resources", &failure)
+                }
+                protected => protected?,
+            }
         }
-        reports.push(report(context, options, (resource, plan), variables)?);
+        for (resource, mut plan) in resources.iter().zip(plans) {
+            if plan.is_needed(options) && !options.dry_run {
+                let result = Box::pin(write(&api, resource, &mut plan)).await;
+                result.map_err(|failure| resource.failed(failure, "the resources before it were applied"))?;
+                written.push((resource, plan.stored.clone()));
+            }
+            reports.push(report(context, options, (resource, plan), variables)?);
+        }
+        for orphan in orphans.iter().flatten() {
+            if options.prune && !options.dry_run && orphan.obstacle.is_none() {
+                orphan.delete(&api).await?;
+            }
+            orphan_reports.push(report_orphan(context, options, orphan, variables)?);
+        }
+        Ok::<(), Failure>(())
+    };
+    let result = execution.await;
+    if options.prune && result.is_ok() {
+        orphans = Some(Vec::new());
     }
+    // Also after a failure, because the next run cannot tell who created a resource.
+    if !options.dry_run
+        && let Err(failure) = inventory.record(&api, &resources, &written, orphans.as_deref()).await
+    {
+        warn(variables, "the new resources were not recorded, so --prune will never delete them", &failure);
+    }
+    result?;
     if context.is_json() {
-        output::line(&json!({ "dry_run": options.dry_run, "resources": reports }).to_string())?;
+        output::line(
+            &json!({ "dry_run": options.dry_run, "resources": reports, "orphans": orphan_reports })
+                .to_string(),
+        )?;
     }
     Ok(Exit::Done)
 }
 
+fn warn(variables: &Variables, consequence: &str, failure: &Failure) {
+    output::talk(&format!("warning: {consequence}: {}", variables.redact(&failure.cause)));
+}
+
+/// Checks the quotas that no setting of the node changes.
+async fn check_quotas(api: &Api, file: &[Resource], plans: &[Plan]) -> Result<(), Failure> {
+    for (kind, count_max) in [(Kind::Action, 200), (Kind::InboundSource, 100)] {
+        let created = file
+            .iter()
+            .zip(plans)
+            .filter(|(resource, plan)| resource.kind == kind && plan.stored.is_none())
+            .count();
+        if created > 0 && created + api.all(kind).await?.len() > count_max {
+            return Err(Failure::usage(format!(
+                "{}: an organization can have {count_max}; nothing was changed",
+                kind.plural()
+            )));
+        }
+    }
+    Ok(())
+}
+
 #[allow(unreachable_patterns, unused_variables, reason = "the arms depend on the features")]
-async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
+async fn plan(
+    api: &Api,
+    resource: &Resource,
+    file: &[Resource],
+    pruned: &[&Orphan],
+) -> Result<Plan, Failure> {
     #[cfg(feature = "triggers")]
-    references::check(api, resource, file).await?;
+    references::check(api, resource, file, pruned).await?;
     match resource.kind {
         Kind::Schema => schemas::plan(api, resource).await,
         #[cfg(feature = "approvals")]
@@ -130,13 +211,19 @@ async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan,
         Kind::Endpoint => triggers::plan_endpoint(api, resource).await,
         #[cfg(feature = "triggers")]
         Kind::Trigger => triggers::plan_trigger(api, resource).await,
+        #[cfg(feature = "triggers")]
+        Kind::Setting => actions::plan_setting(api, resource, file).await,
+        #[cfg(feature = "triggers")]
+        Kind::Action => actions::plan(api, resource, file).await,
+        #[cfg(feature = "triggers")]
+        Kind::InboundSource => inbound::plan(api, resource).await,
         kind => Err(kind.unsupported()),
     }
 }
 
 #[allow(unreachable_patterns, reason = "the arms depend on the features")]
-async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {
-    match kind {
+async fn write(api: &Api, resource: &Resource, plan: &mut Plan) -> Result<(), Failure> {
+    match resource.kind {
         Kind::Schema => schemas::write(api, plan).await,
         #[cfg(feature = "approvals")]
         Kind::Workflow => workflows::write(api, plan).await,
@@ -145,7 +232,9 @@ async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {
         #[cfg(feature = "agents")]
         Kind::Agent => agents::write(api, plan).await,
         #[cfg(feature = "triggers")]
-        Kind::Endpoint | Kind::Trigger => triggers::write(api, kind, plan).await,
+        Kind::Endpoint | Kind::Trigger => triggers::write(api, resource.kind, plan).await,
+        #[cfg(feature = "triggers")]
+        Kind::Setting | Kind::Action | Kind::InboundSource => actions::write(api, resource, plan).await,
         kind => Err(kind.unsupported()),
     }
 }
@@ -180,4 +269,24 @@ fn report(
     Ok(
         json!({ "kind": kind, "name": name, "change": change, "differences": differences, "warnings": warnings }),
     )
+}
+
+/// Like [`report`], for a resource that the file no longer names.
+fn report_orphan(
+    context: &Context,
+    options: &Options,
+    orphan: &Orphan,
+    variables: &Variables,
+) -> Result<Value, Failure> {
+    let (kind, name) = (orphan.kind.noun(), variables.redact(&orphan.name));
+    let reason = orphan.obstacle.or((!options.prune).then_some("--prune deletes it"));
+    if !context.is_json() {
+        output::line(&match reason {
+            Some(reason) => format!("{kind} {name}: no longer in the file, but kept; {reason}"),
+            None if options.dry_run => format!("{kind} {name}: would be deleted"),
+            None => format!("{kind} {name}: deleted"),
+        })?;
+    }
+    let change = if reason.is_some() { "kept" } else { "deleted" };
+    Ok(json!({ "kind": kind, "name": name, "change": change, "reason": reason }))
 }

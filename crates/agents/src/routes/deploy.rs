@@ -123,6 +123,43 @@ pub(super) async fn deploy(
     ))
 }
 
+/// Validate a deployment's manifest, signature and instance names, without compiling the module or changing anything.
+#[utoipa::path(post, path = "/api/v1/agent-deployments/check", operation_id = "check_agent_deployment", tag = "agents", request_body = NewAgent, responses(
+    (status = 204, description = "No problem was found"),
+    (status = 400, description = "`INVALID_SIGNATURE`, or an invalid manifest; the details list the invalid fields"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is an instance of another one"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn check(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    request: Request,
+) -> Result<StatusCode, ApiError> {
+    member.any(Permission::Admin)?;
+    let upload = Upload::read(request, &access).await;
+    let open = state.writable().await?;
+    let tenant_id = member.one(Permission::Admin)?;
+    let (new, upload): (NewAgent, _) = upload?;
+    let current =
+        || open.host.agents().find(tenant_id, new.name.as_str()).map(|agent| agent.manifest().masked());
+    let manifest = patched(new.manifest.or_else(current).unwrap_or_default(), new.manifest_patch)?;
+    open.host.deployments().validate(DeployRequest {
+        tenant_id,
+        name: new.name,
+        code: upload.code.unwrap_or_default(),
+        manifest,
+        strategy: new.strategy.unwrap_or_default(),
+        signature: new.signature,
+        allow_state_loss: new.allow_state_loss,
+        by: member.who(),
+        request_ended: CancellationToken::new(),
+        time_max: Duration::ZERO,
+        prefers_async: false,
+        base_version: None,
+    })?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Deploy a new version of an agent with a new module, a new manifest, or both.
 #[utoipa::path(put, path = "/api/v1/agents/{agent_id}", operation_id = "update_agent", tag = "agents",
     params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = NewVersion, responses(
@@ -328,14 +365,9 @@ impl Open {
             .as_ref()
             .and_then(|record| record.versions.iter().find(|kept| kept.version == record.current));
         let inherits = new.manifest.is_none() || code.is_none();
-        let mut manifest =
+        let manifest =
             new.manifest.or_else(|| current.map(|current| current.manifest.masked())).unwrap_or_default();
-        if let Some(patch) = new.manifest_patch {
-            let mut merged = json!(manifest);
-            merge(&mut merged, Value::Object(patch));
-            manifest =
-                serde_json::from_value(merged).map_err(|error| ApiError::field("manifest_patch", error))?;
-        }
+        let manifest = patched(manifest, new.manifest_patch)?;
         let request = DeployRequest {
             tenant_id,
             name,
@@ -367,6 +399,13 @@ impl Open {
         let store = self.host.store().clone();
         read(move || store.code(&hash)).await?.map_err(|fault| HostError::Store(fault).into())
     }
+}
+
+fn patched(manifest: Manifest, patch: Option<Map<String, Value>>) -> Result<Manifest, ApiError> {
+    let Some(patch) = patch else { return Ok(manifest) };
+    let mut merged = json!(manifest);
+    merge(&mut merged, Value::Object(patch));
+    serde_json::from_value(merged).map_err(|error| ApiError::field("manifest_patch", error))
 }
 
 /// RFC 7396.

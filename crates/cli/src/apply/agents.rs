@@ -1,6 +1,6 @@
 //! Plans and deploys agents.
 //!
-//! The API has no dry run for a deployment, so a new version is compiled in this process with the node's own sandbox.
+//! The node checks the manifest and the signature. A new version is compiled in this process with the node's own sandbox.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -53,6 +53,13 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let mut plan = Plan::new(stored, body, &desired, |_| current);
     plan.has_secrets = manifest.masked() != manifest;
     let is_new = plan.stored.is_none();
+    if is_new || !plan.differences.is_empty() || (plan.has_secrets && api.updates_secrets) {
+        match api.text(Call::post(&["api", "v1", "agent-deployments", "check"], &plan.body)?).await {
+            // Earlier releases have no such route.
+            Err(error) if !matches!(error.status(), Some(404 | 405)) => return Err(error.into()),
+            _ => {}
+        }
+    }
     if is_new || !plan.differences.is_empty() {
         let check = move || match Workbench::new(name, &code, manifest) {
             Err(error) => Some(error.to_string()),

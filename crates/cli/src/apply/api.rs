@@ -5,9 +5,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use bowline_client::{ApiError, Call, Client};
+use bowline_client::{ApiError, Call, Client, answers};
 use bowline_types::TenantId;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -29,14 +30,18 @@ pub(super) struct Api {
     pub(super) client: Client,
     /// `None` if the API key belongs to one organization.
     pub(super) organization: Option<TenantId>,
+    /// Whether resources with secrets are written even if nothing else differs.
+    pub(super) updates_secrets: bool,
     /// The lists that have been read, by kind.
-    lists: RefCell<BTreeMap<&'static str, Vec<Value>>>,
+    lists: RefCell<BTreeMap<&'static str, Rc<[Value]>>>,
 }
 
 impl Api {
-    pub(super) async fn connect(context: &Context, organization: Option<TenantId>) -> Result<Self, Failure> {
+    pub(super) async fn connect(context: &Context, options: &super::Options) -> Result<Self, Failure> {
+        let (organization, updates_secrets) = (options.organization, options.update_secrets);
         context.until_started().await?;
-        let mut api = Self { client: context.client()?, organization, lists: RefCell::default() };
+        let mut api =
+            Self { client: context.client()?, organization, updates_secrets, lists: RefCell::default() };
         if organization.is_none() {
             match api.send(Call::get(&["api", "v1", "schemas"]).query("limit", Some(1))).await {
                 Ok(_) => {}
@@ -51,14 +56,19 @@ impl Api {
         Ok(api)
     }
 
+    /// Like [`Self::text`], and parses the response.
+    pub(super) async fn send(&self, call: Call) -> Result<Value, ApiError> {
+        answers::parse(&self.text(call).await?)
+    }
+
     /// Retries only after 429, which guarantees that the request had no effect.
-    pub(super) async fn send(&self, mut call: Call) -> Result<Value, ApiError> {
+    pub(super) async fn text(&self, mut call: Call) -> Result<String, ApiError> {
         if let Some(organization) = self.organization {
             call = call.header("x-organization-id", organization);
         }
         let started = Instant::now();
         loop {
-            match self.client.json(&call).await {
+            match self.client.text(&call).await {
                 Err(ApiError::Refused { status: 429, retry_after: Some(backoff), .. })
                     if started.elapsed().saturating_add(backoff) < WAIT_MAX =>
                 {
@@ -89,22 +99,28 @@ impl Api {
         Err(Failure::no(format!("the list has more than {PAGES_MAX} pages")))
     }
 
-    /// The workflow, endpoint or trigger with this name or id. The node allows equal names, which are an error here.
-    pub(super) async fn find(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+    /// All workflows, actions, endpoints, triggers or inbound sources.
+    pub(super) async fn all(&self, kind: Kind) -> Result<Rc<[Value]>, Failure> {
         if !self.lists.borrow().contains_key(kind.noun()) {
-            let call = match kind == Kind::Workflow {
-                true => {
-                    Call::get(&["approvals", "api", "v1", "workflows"]).query("status", Some("PUBLISHED"))
+            let call = Call::get(&["api", "v1", &kind.collection()]);
+            let list = match kind {
+                Kind::Workflow => {
+                    let call = Call::get(&["approvals", "api", "v1", "workflows"]);
+                    self.list(&call.query("status", Some("PUBLISHED")), "data").await?
                 }
-                false => Call::get(&["api", "v1", &kind.plural()]),
+                Kind::Action | Kind::InboundSource => self.data(call).await?,
+                _ => self.list(&call, "data").await?,
             };
-            let list = self.list(&call, "data").await?;
-            self.lists.borrow_mut().insert(kind.noun(), list);
+            self.lists.borrow_mut().insert(kind.noun(), list.into());
         }
-        let lists = self.lists.borrow();
-        let mut found = lists[kind.noun()]
-            .iter()
-            .filter(|item| item["id"] == name || kind.is_same_name(&text(&item["name"]), name));
+        Ok(Rc::clone(&self.lists.borrow()[kind.noun()]))
+    }
+
+    /// The one of [`Self::all`] with this name or id. The node allows equal names, which are an error here.
+    pub(super) async fn find(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+        let all = self.all(kind).await?;
+        let mut found =
+            all.iter().filter(|item| item["id"] == name || kind.is_same_name(&text(&item["name"]), name));
         match (found.next(), found.next()) {
             (Some(one), Some(other)) => {
                 let cause =

@@ -18,6 +18,12 @@ pub(super) struct Difference {
 }
 
 impl Difference {
+    /// A change whose values only the node knows.
+    #[cfg(feature = "triggers")]
+    pub(super) fn hidden(path: &str) -> Self {
+        Self { path: path.to_owned(), before: None, after: None }
+    }
+
     pub(super) fn describe(&self, variables: &Variables) -> String {
         let [before, after] = [&self.before, &self.after].map(|value| match value {
             Some(value) => output::shown(&render(value, variables), VALUE_CHARS_MAX),

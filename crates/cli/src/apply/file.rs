@@ -10,15 +10,20 @@ use serde_json::{Value, json};
 use crate::terminal::exit::Failure;
 
 const RESOURCES_MAX: usize = 1_000;
+const ID_BYTES_MAX: usize = 128;
+pub(super) const INLINE_CONTRACT_CALLS: &str = "inline_contract_calls";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Schema,
     Workflow,
     Contract,
+    Setting,
+    Action,
     Agent,
     Endpoint,
     Trigger,
+    InboundSource,
 }
 
 /// One entry of a section.
@@ -30,23 +35,40 @@ pub(super) struct Resource {
 
 impl Kind {
     /// In the order of writing: a resource follows the kinds that it can refer to.
-    const ALL: [Self; 6] =
-        [Self::Schema, Self::Workflow, Self::Contract, Self::Agent, Self::Endpoint, Self::Trigger];
+    pub(super) const ALL: [Self; 9] = [
+        Self::Schema,
+        Self::Workflow,
+        Self::Contract,
+        Self::Setting,
+        Self::Action,
+        Self::Agent,
+        Self::Endpoint,
+        Self::Trigger,
+        Self::InboundSource,
+    ];
 
     pub(super) fn noun(self) -> &'static str {
         match self {
             Self::Schema => "schema",
             Self::Workflow => "workflow",
             Self::Contract => "contract",
+            Self::Setting => "setting",
+            Self::Action => "action",
             Self::Agent => "agent",
             Self::Endpoint => "endpoint",
             Self::Trigger => "trigger",
+            Self::InboundSource => "inbound_source",
         }
     }
 
-    /// The name of its section, and of its collection in the API.
+    /// The name of its section.
     pub(super) fn plural(self) -> String {
         format!("{}s", self.noun())
+    }
+
+    /// The name of its collection in the API.
+    pub(super) fn collection(self) -> String {
+        self.plural().replace('_', "-")
     }
 
     pub(super) fn is_same_name(self, one: &str, other: &str) -> bool {
@@ -80,6 +102,32 @@ impl Resource {
     }
 }
 
+/// Removes and returns the name that identifies the file on any machine.
+pub(super) fn take_id(content: &mut Value) -> Result<Option<String>, Failure> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match content.as_object_mut().and_then(|sections| sections.remove("id")) {
+        None => Ok(None),
+        Some(Value::String(id)) if (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) => {
+            Ok(Some(id))
+        }
+        Some(_) => Err(Failure::usage(format!(
+            "id must be a string of 1 to {ID_BYTES_MAX} letters, digits, `.`, `_` or `-`"
+        ))),
+    }
+}
+
+fn setting(definition: Value) -> Result<Option<Resource>, String> {
+    match definition.as_object().map(serde_json::Map::len) {
+        Some(0) => Ok(None),
+        Some(1) if definition[INLINE_CONTRACT_CALLS].is_boolean() => {
+            Ok(Some(Resource { kind: Kind::Setting, name: INLINE_CONTRACT_CALLS.to_owned(), definition }))
+        }
+        _ => Err(format!(
+            "settings must be a mapping with only `{INLINE_CONTRACT_CALLS}`, which is true or false"
+        )),
+    }
+}
+
 /// The resources in the order of writing, with module paths resolved against the file's folder.
 pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Failure> {
     let invalid = |problem: String| Failure::usage(format!("cannot use {}: {problem}", file.display()));
@@ -90,6 +138,10 @@ pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Fa
         let (section, key) = (kind.plural(), if kind == Kind::Schema { "event_type" } else { "name" });
         let entries = match sections.remove(&section) {
             None | Some(Value::Null) => continue,
+            Some(settings) if kind == Kind::Setting => {
+                resources.extend(setting(settings).map_err(invalid)?);
+                continue;
+            }
             Some(Value::Array(entries)) => entries,
             Some(_) => return Err(invalid(format!("{section} must be a list"))),
         };
@@ -114,6 +166,10 @@ pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Fa
             resources.push(Resource { kind, name, definition });
         }
     }
+    // Inline calls are enabled only after the approvals that they would bypass are gone.
+    resources.sort_by_key(|resource| {
+        resource.kind == Kind::Setting && resource.definition[INLINE_CONTRACT_CALLS] == true
+    });
     match sections.keys().next() {
         Some(unknown) => Err(invalid(format!("unknown section `{unknown}`; {expected}"))),
         None => Ok(resources),

@@ -1,52 +1,101 @@
-//! Checks that the targets of triggers' and agents' actions exist, in the file or on the node.
+//! Checks that the targets of actions exist, in the file or on the node, and that named actions list their callers.
 //!
 //! A target that is a template is known only at delivery, and is not checked.
 
 use serde_json::Value;
 
-use super::api::{Api, items};
+use super::actions::allows_inline_contract_calls;
+use super::api::{Api, items, text};
 use super::file::{Kind, Resource};
+use super::inventory::Orphan;
 use crate::terminal::exit::Failure;
 
-pub(super) async fn check(api: &Api, resource: &Resource, file: &[Resource]) -> Result<(), Failure> {
-    let actions = items(&resource.definition["actions"])
-        .iter()
-        .map(|action| (&action["action_type"], &action["config"]));
-    let grants = resource.definition["manifest"]["actions"].as_object().into_iter().flatten();
-    let grants = grants.map(|(_, grant)| (&grant["action"], &grant["arguments"]));
-    for (action, config) in actions.chain(grants) {
-        let Some((kind, name)) = target(action, config) else { continue };
-        let declared = file.iter().find(|declared| declared.is(kind, name));
-        #[cfg(feature = "chain")]
-        if let (Kind::Contract, Some(contract), Some(entry)) = (kind, declared, config["entry"].as_str())
-            && !entry.contains("{{")
+pub(super) async fn check(
+    api: &Api,
+    resource: &Resource,
+    file: &[Resource],
+    pruned: &[&Orphan],
+) -> Result<(), Failure> {
+    for (kind, name, config) in references(resource) {
+        if kind == Kind::Contract
+            && resource.kind != Kind::Action
+            && !allows_inline_contract_calls(api, file).await?
         {
-            super::contracts::check_entry(contract, entry)?;
+            return Err(Failure::usage("the setting inline_contract_calls is false")
+                .next("call the contract through a named action"));
         }
+        let Some(name) = name.as_str().filter(|name| kind == Kind::Endpoint || !name.contains("{{")) else {
+            continue;
+        };
+        if pruned.iter().any(|orphan| {
+            orphan.kind == kind && (kind.is_same_name(&orphan.name, name) || orphan.key == name)
+        }) {
+            return Err(Failure::usage(format!(
+                "it uses the {} {name}, which --prune would delete",
+                kind.noun()
+            )));
+        }
+        let declared = file.iter().find(|declared| declared.is(kind, name));
         if declared.is_none() && !exists(api, kind, name).await? {
             return Err(Failure::usage(format!(
                 "the {} {name} is neither in the file nor on the node",
                 kind.noun()
             )));
         }
+        match (kind, declared, config["entry"].as_str()) {
+            #[cfg(feature = "chain")]
+            (Kind::Contract, Some(contract), Some(entry)) if !entry.contains("{{") => {
+                super::contracts::check_entry(contract, entry)?;
+            }
+            (Kind::Action, Some(action), _) => check_caller(resource, &action.definition)?,
+            (Kind::Action, None, _) => {
+                check_caller(resource, &api.find(kind, name).await?.unwrap_or_default())?
+            }
+            _ => {}
+        }
     }
     Ok(())
 }
 
-fn target<'a>(action: &Value, config: &'a Value) -> Option<(Kind, &'a str)> {
+/// The kind and name of each target, and the configuration that names it.
+fn references(resource: &Resource) -> Vec<(Kind, &Value, &Value)> {
+    let definition = &resource.definition;
+    let actions = items(&definition["actions"]).iter().chain([definition]);
+    let mut references: Vec<_> =
+        actions.filter_map(|action| target(&action["action_type"], &action["config"])).collect();
+    for grant in definition["manifest"]["actions"].as_object().into_iter().flat_map(|grants| grants.values())
+    {
+        references.extend(target(&grant["action"], &grant["arguments"]));
+        references.extend(grant.get("use").map(|name| (Kind::Action, name, grant)));
+    }
+    references
+        .extend(definition.get("approval").map(|approval| (Kind::Workflow, &approval["workflow"], approval)));
+    references
+}
+
+fn check_caller(resource: &Resource, action: &Value) -> Result<(), Failure> {
+    let caller = format!("{}:{}", resource.kind.noun(), resource.name);
+    match items(&action["callers"]).iter().any(|listed| *listed == caller) {
+        true => Ok(()),
+        false => Err(Failure::usage(format!(
+            "the action {} does not list `{caller}` in its callers",
+            text(&action["name"])
+        ))),
+    }
+}
+
+fn target<'a>(action: &Value, config: &'a Value) -> Option<(Kind, &'a Value, &'a Value)> {
     let kind = match action.as_str()? {
         "endpoint" => {
-            return Some((
-                Kind::Endpoint,
-                config.get("endpoint").unwrap_or(&config["endpoint_id"]).as_str()?,
-            ));
+            return Some((Kind::Endpoint, config.get("endpoint").unwrap_or(&config["endpoint_id"]), config));
         }
+        "named" => Kind::Action,
         "start_approval" => Kind::Workflow,
         "send_to_agent" => Kind::Agent,
         "call_contract" => Kind::Contract,
         _ => return None,
     };
-    Some((kind, config[kind.noun()].as_str().filter(|name| !name.contains("{{"))?))
+    Some((kind, &config[kind.noun()], config))
 }
 
 async fn exists(api: &Api, kind: Kind, name: &str) -> Result<bool, Failure> {
@@ -62,7 +111,7 @@ async fn exists(api: &Api, kind: Kind, name: &str) -> Result<bool, Failure> {
                 Err(error) => Err(error.into()),
             }
         }
-        Kind::Workflow | Kind::Endpoint => Ok(api.find(kind, name).await?.is_some()),
+        Kind::Workflow | Kind::Action | Kind::Endpoint => Ok(api.find(kind, name).await?.is_some()),
         _ => Err(kind.unsupported()),
     }
 }

@@ -1,0 +1,99 @@
+//! Plans and writes named actions and the organization's settings.
+//!
+//! The node validates an action and compares its secrets. The rules that span several resources are checked against the state
+//! that the whole file would leave.
+
+use bowline_client::Call;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Plan;
+use super::api::{Api, text};
+use super::file::{INLINE_CONTRACT_CALLS, Kind, Resource};
+use crate::terminal::exit::Failure;
+
+const SETTINGS: &[&str] = &["api", "v1", "action-settings"];
+
+#[derive(Deserialize)]
+struct Checked {
+    data: Value,
+    changed: bool,
+}
+
+pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
+    let body = without(&resource.definition, "name");
+    let checked = api.send(Call::post(&["api", "v1", "actions", &resource.name, "check"], &body)?).await?;
+    let Checked { data, changed } = crate::terminal::response::read(&checked)?;
+    if is_approved_contract_call(&data) && allows_inline_contract_calls(api, file).await? {
+        return Err(Failure::usage("inline contract calls would bypass this approval")
+            .next(format!("add `settings: {{{INLINE_CONTRACT_CALLS}: false}}` to the file")));
+    }
+    let comparable = |action: &Value| without(action, "definition_hash");
+    let stored = api.find(Kind::Action, &resource.name).await?;
+    let is_redefined =
+        stored.as_ref().is_some_and(|stored| stored["definition_hash"] != data["definition_hash"]);
+    let mut plan = Plan::new(stored, body, &comparable(&data), comparable);
+    if changed && plan.stored.is_some() && plan.differences.is_empty() {
+        plan.differences.push(super::Difference::hidden("secrets"));
+    }
+    if is_redefined {
+        plan.warnings.push("this change cancels the action's unsent calls".to_owned());
+    }
+    Ok(plan)
+}
+
+pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
+    let desired = &resource.definition;
+    if desired[INLINE_CONTRACT_CALLS] == true {
+        for action in api.all(Kind::Action).await?.iter().filter(|action| is_approved_contract_call(action)) {
+            let name = text(&action["name"]);
+            if !file.iter().any(|declared| declared.is(Kind::Action, &name)) {
+                return Err(Failure::usage(format!(
+                    "inline contract calls would bypass the approval of the action {name}"
+                ))
+                .next("delete that action first"));
+            }
+        }
+    }
+    let stored = api.data(Call::get(SETTINGS)).await?;
+    Ok(Plan::new(
+        Some(stored),
+        desired.clone(),
+        desired,
+        |stored| json!({ INLINE_CONTRACT_CALLS: stored[INLINE_CONTRACT_CALLS] }),
+    ))
+}
+
+/// Writes an action, a setting or an inbound source.
+pub(super) async fn write(api: &Api, resource: &Resource, plan: &Plan) -> Result<(), Failure> {
+    let call = match resource.kind == Kind::Setting {
+        true => Call::put(SETTINGS, &plan.body)?,
+        false => Call::put(&["api", "v1", &resource.kind.collection(), &resource.name], &plan.body)?,
+    };
+    api.send(call).await?;
+    api.invalidate(resource.kind);
+    Ok(())
+}
+
+/// The setting's value once the file is applied.
+pub(super) async fn allows_inline_contract_calls(api: &Api, file: &[Resource]) -> Result<bool, Failure> {
+    let settings = match file.iter().find(|declared| declared.kind == Kind::Setting) {
+        Some(declared) => declared.definition.clone(),
+        None => match api.data(Call::get(SETTINGS)).await {
+            // Earlier releases have no such setting. The node enforces it for a key that cannot read it.
+            Err(error) if matches!(error.status(), Some(403 | 404 | 501)) => return Ok(true),
+            settings => settings?,
+        },
+    };
+    Ok(settings[INLINE_CONTRACT_CALLS] != false)
+}
+
+fn is_approved_contract_call(action: &Value) -> bool {
+    action["action_type"] == "call_contract" && !action["approval"].is_null()
+}
+
+fn without(object: &Value, member: &str) -> Value {
+    let mut members = object.as_object().cloned().unwrap_or_default();
+    members.remove(member);
+    Value::Object(members)
+}
