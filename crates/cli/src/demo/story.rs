@@ -1,10 +1,11 @@
 //! `bowline demo --story`: the purchase example, from an order to a contract call and its proof.
 //!
-//! Every step runs this binary with the command that a user would type. The demo only adds a webhook receiver and its secret.
+//! Every step runs this binary with the command that a user would type. The demo only adds a webhook receiver and the secrets.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::time::Duration;
 
 use bowline_client::{Call, answers};
@@ -18,6 +19,7 @@ use super::own_node::OwnNode;
 use super::receiver::Receiver;
 use super::{Options, SERVE_PORT, called, data_folder, unless_stopped};
 use crate::operate::serve::stop_signal;
+use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::Remembered;
@@ -27,7 +29,7 @@ use crate::terminal::response::Verbatim;
 const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
 const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
 const AGENT: &[u8] = include_bytes!("../../../agents/modules/tool-caller.wasm");
-const CONTRACT: &[u8] = include_bytes!("../../../chain/contracts/counter.wasm");
+const CONTRACT: &[u8] = include_bytes!("../../../chain/contracts/erc20.wasm");
 const BUNDLE: &str = "purchase.proof.json";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -37,6 +39,8 @@ struct Shell<'a> {
     context: &'a Context,
     node: &'a OwnNode,
     receiver: Receiver,
+    /// The reviewer's password, which every command gets on standard input.
+    password: String,
 }
 
 pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
@@ -47,21 +51,28 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     config.api.port = options.port.unwrap_or(if options.serve { SERVE_PORT } else { 0 });
     config.triggers.delivery.allow = vec![receiver.place()];
     let node = OwnNode::start(config).await?;
-    let shown = unless_stopped(&mut stop, Box::pin(show(Shell { context, node: &node, receiver }))).await;
+    let password = uuid::Uuid::new_v4().to_string();
+    let shown =
+        unless_stopped(&mut stop, Box::pin(show(Shell { context, node: &node, receiver, password }))).await;
     node.leave(shown, options.serve, stop).await
 }
 
 async fn show(shell: Shell<'_>) -> Result<(), Failure> {
     shell.write("tool-caller.wasm", AGENT)?;
-    shell.write("counter.wasm", CONTRACT)?;
+    shell.write("erc20.wasm", CONTRACT)?;
     let file =
         PURCHASE.replace("../../crates/agents/modules/", "").replace("../../crates/chain/contracts/", "");
     shell.write("purchase.yaml", file)?;
+    Remembered::load_or_create(shell.node.data(), StreamArgs::default())?;
+    shell.show("approvals add-person reviewer --roles FINANCE --password-stdin").await?;
     shell.show("apply -f purchase.yaml").await?;
-    let (_, rejected) = shell.order("A-1", "reject", "approval.rejected").await?;
-    let (id, approved) = shell.order("A-2", "approve", "delivery.succeeded").await?;
-    let counter = shell.show("chain call acc://counter.acme get --query").await?;
-    let counter = counter.split_whitespace().last().and_then(|count| count.parse::<u64>().ok());
+    shell.print("\n$ TOKEN=$(bowline approvals sign-in reviewer)")?;
+    let token = shell.run("approvals sign-in reviewer").await?;
+    let (_, rejected) = shell.order("A-1", ("reject", token.trim()), "action.rejected").await?;
+    let (id, approved) = shell.order("A-2", ("approve", token.trim()), "delivery.succeeded").await?;
+    let counter = shell.show("chain call acc://credits.acme totalSupply --query").await?;
+    let counter =
+        counter.split_whitespace().last().and_then(|count| count.trim_matches('"').parse::<u64>().ok());
 
     let keys: answers::SequencerKeys =
         shell.node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
@@ -72,7 +83,8 @@ async fn show(shell: Shell<'_>) -> Result<(), Failure> {
     let genuine = fs::read_to_string(&bundle)
         .map_err(|error| Failure::usage(format!("cannot read {BUNDLE}: {error}")))?;
     let tampered = shell.write("tampered.proof.json", genuine.replace("Berlin", "Munich"))?;
-    let verdict = shell.output(&format!("verify bundle tampered.proof.json --sequencer-key {key}")).await?;
+    let verdict =
+        shell.output(&format!("verify bundle tampered.proof.json --sequencer-key {key}"), "").await?;
     if verdict.status.code() != Some(Exit::No as i32) {
         return Err(Failure::no("a tampered bundle was not rejected, which is a bug"));
     }
@@ -101,7 +113,7 @@ impl Shell<'_> {
     async fn order(
         &self,
         name: &str,
-        decision: &str,
+        (decision, token): (&str, &str),
         last_event: &str,
     ) -> Result<(String, Verbatim<StoryView>), Failure> {
         let order = json!({ "id": name, "amount": 700, "customer": { "country": "DE", "city": "Berlin" } });
@@ -111,7 +123,17 @@ impl Shell<'_> {
         let appended: Value = answers::parse(&self.run(&format!("{append} --output json")).await?)?;
         let id = appended["events"][0]["event_id"].as_str().unwrap_or_default();
         let (started, _) = self.until_step(id, "approval.started").await?;
-        self.show(&format!("approvals {decision} {started}")).await?;
+        let submitted = async {
+            while !self.run_as("approvals inbox --output json", token).await?.contains(&started) {
+                tokio::time::sleep(POLL).await;
+            }
+            Ok::<(), Failure>(())
+        };
+        let late = |_| Failure::new(Exit::Unreachable, format!("the request {started} was not submitted"));
+        tokio::time::timeout(WAIT_MAX, submitted).await.map_err(late)??;
+        let decide = format!("approvals {decision} {started}");
+        self.print(&format!("\n$ BOWLINE_API_KEY=$TOKEN bowline {decide}"))?;
+        self.print(self.run_as(&decide, token).await?.trim_end())?;
         let (_, story) = self.until_step(id, last_event).await?;
         self.show(&format!("explain {id}")).await?;
         Ok((id.to_owned(), story))
@@ -145,7 +167,12 @@ impl Shell<'_> {
     }
 
     async fn run(&self, command: &str) -> Result<String, Failure> {
-        let Output { status, stdout, stderr } = self.output(command).await?;
+        self.run_as(command, "").await
+    }
+
+    /// An empty `api_key` selects the administrator's.
+    async fn run_as(&self, command: &str, api_key: &str) -> Result<String, Failure> {
+        let Output { status, stdout, stderr } = self.output(command, api_key).await?;
         match status.success() {
             true => Ok(String::from_utf8_lossy(&stdout).into_owned()),
             false => Err(Failure::no(format!(
@@ -155,17 +182,21 @@ impl Shell<'_> {
         }
     }
 
-    async fn output(&self, command: &str) -> Result<Output, Failure> {
+    async fn output(&self, command: &str, api_key: &str) -> Result<Output, Failure> {
         let failed =
             |error: std::io::Error| Failure::usage(format!("cannot run `bowline {command}`: {error}"));
         let mut process = Command::new(std::env::current_exe().map_err(failed)?);
         process.args(command.split(' ')).current_dir(self.node.data()).env_clear().envs([
             ("BOWLINE_URL", self.node.url().as_str()),
             ("BOWLINE_DATA", "."),
+            ("BOWLINE_API_KEY", api_key),
             ("WEBHOOK_URL", self.receiver.url().as_str()),
             ("WEBHOOK_SECRET", self.receiver.secret()),
         ]);
-        process.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(failed)
+        let (stdin, mut writer) = std::io::pipe().map_err(failed)?;
+        writeln!(writer, "{}", self.password).map_err(failed)?;
+        drop(writer);
+        process.stdin(stdin).kill_on_drop(true).output().await.map_err(failed)
     }
 
     fn print(&self, text: &str) -> Result<(), Failure> {

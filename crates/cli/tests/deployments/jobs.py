@@ -7,7 +7,7 @@ from manifests import documents
 from neighbours import serve
 from sandbox import HOST, ROOT, Container, until
 
-PURCHASE = "examples/purchase/purchase.yaml"
+PURCHASE = "crates/cli/tests/inputs/released-purchase.yaml"
 COUNTER_AGENT = "/source/crates/agents/modules/counter.wasm"
 TENANT = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e"
 ORGANIZATION = f"--organization {TENANT}"

@@ -1,4 +1,4 @@
-//! `bowline apply` with the purchase example: validation before any write, idempotence, updates and secrets.
+//! `bowline apply` with the released purchase example: validation before any write, idempotence, updates and secrets.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::node::{ADMIN_KEY, Ended, bowline_in};
 use crate::site::{TestSite, closed_url};
 
 pub(crate) const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
-const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
+const PURCHASE: &str = include_str!("../inputs/released-purchase.yaml");
 pub(crate) const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 /// Continues the example's list of triggers.
 const MORE: &str = r#"
@@ -46,7 +46,7 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
         ended
     };
     let triggers = async || node.api().get("/api/v1/triggers").await.json()["data"].take();
-    let file = PURCHASE.replace("../../crates", concat!(env!("CARGO_MANIFEST_DIR"), "/..")) + MORE;
+    let file = PURCHASE.replace("../../../../crates", concat!(env!("CARGO_MANIFEST_DIR"), "/..")) + MORE;
 
     // The mistake is in the last resource, and all nine are still missing afterwards.
     apply(&file.replace("endpoint: shop", "endpoint: shops"), &[]).await.must(2);

@@ -42,7 +42,7 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
     unlisted["manifest"]["steps"].as_array_mut().unwrap().pop();
     let copies = [
         (changed, "step 1 (order.created"),
-        (reordered, "step 2 (approval.started"),
+        (reordered, "step 2 (agent.message_issued"),
         (shortened, last.as_str()),
         (unlisted, "the manifest is invalid"),
     ];

@@ -22,7 +22,7 @@ pub(crate) async fn the_demo_proves_an_approved_order_and_stops_a_rejected_one(s
             .count()
     };
     assert_eq!((calls("approved"), calls("rejected")), (1, 0), "{shown}");
-    assert!(shown["counter"] == 1 && shown["webhooks"] == 1, "{shown}");
+    assert!(shown["counter"] == 700 && shown["webhooks"] == 1, "{shown}");
     assert!(shown["tampering_caught"].as_str().unwrap().contains("order.created"), "{shown}");
     bowline(&site.path(""), &["verify", "bundle", shown["bundle"].as_str().unwrap()]).await.must(0);
 }

@@ -1,4 +1,4 @@
-//! An organization that has applied the purchase example, with one API key on the node's main port.
+//! An organization that has applied the released purchase example, with one API key on the node's main port.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::receiver::Receiver;
 use crate::site::{TestSite, until};
 
 pub(crate) const COUNTER: &str = "acc://counter.acme";
-const PURCHASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/purchase/purchase.yaml");
+const PURCHASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/inputs/released-purchase.yaml");
 
 pub(crate) struct Shop {
     pub(crate) site: Arc<TestSite>,
