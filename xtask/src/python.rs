@@ -17,12 +17,19 @@ use crate::postgres::last_lines;
 const FOR_TESTS: &str = "cryptography==48.0.0 wasmtime==51.0.0 openapi-spec-validator==0.9.0 openapi-python-client==0.29.1 \
                          schemathesis==4.32.5 aiosmtpd==1.4.6 check-jsonschema==0.39.0 kubernetes-validate==1.37.0 mcp==2.4.1 \
                          stateset-embedded==1.40.0";
+const LANGGRAPH: &str =
+    "cryptography==48.0.0 langgraph==1.3.6 langgraph-checkpoint-sqlite==3.2.0 langchain-core==1.9.8";
 const MANUALLY: &str = "install Python 3.11 or newer with venv and pip";
 const LOG_LINES_SHOWN: usize = 15;
 
 /// The program `python` that has the tests' packages.
 pub(crate) fn for_tests(target: &Path) -> Result<PathBuf> {
     find_or_install(target, "python-tests", FOR_TESTS)
+}
+
+/// The program `python` that has LangGraph.
+pub(crate) fn with_langgraph(target: &Path) -> Result<PathBuf> {
+    find_or_install(target, "python-langgraph", LANGGRAPH)
 }
 
 /// The program `python` that has `packages`, each written as `name==version` with a blank between two; `folder` is its place in

@@ -54,7 +54,7 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 19] = [
+const TESTS: [&str; 20] = [
     STORY_TESTS,
     UPGRADE_TESTS,
     CLUSTER_TESTS,
@@ -73,6 +73,8 @@ const TESTS: [&str; 19] = [
     "alerts_follow",
     // Once, with 1,000 stories.
     "stories_happen_exactly_once_across_kills",
+    // Once, with packages that no other test needs.
+    "a_killed_langgraph_agent_refunds_once",
     // Once, with a real node.
     CASPER_NODE_TEST,
     // Once, with a thousand seeds.

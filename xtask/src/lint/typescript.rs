@@ -17,7 +17,7 @@ use crate::npm;
 
 const INSTALL_FOLDER: &str = "npm-lint";
 /// The tools, followed by the packages that checked files import: tsc needs their types.
-const PACKAGES: [&str; 7] = [
+const PACKAGES: [&str; 9] = [
     "@biomejs/biome@2.6.11",
     "typescript@5.9.3",
     "assemblyscript@0.28.20",
@@ -25,6 +25,8 @@ const PACKAGES: [&str; 7] = [
     "@hpke/core@1.10.1",
     "@noble/ed25519@3.2.0",
     "@noble/hashes@1.8.0",
+    "@modelcontextprotocol/sdk@1.32.3",
+    "@restatedev/restate-sdk@1.17.2",
 ];
 
 /// These rules demand syntax that AssemblyScript lacks, or assume JavaScript's semantics.

@@ -17,6 +17,9 @@ use crate::{anvil, conda, console, npm, packages, promtool, python};
 /// Installs or starts a resource and returns its path or URL.
 type Provider = fn(&mut Resources<'_>) -> Result<String>;
 
+/// Only the soak needs it, so it is installed on request.
+const LANGGRAPH: &str = "BOWLINE_TEST_LANGGRAPH";
+
 const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_DATABASE_URL", |run| Ok(run.postgres()?.url())),
     ("BOWLINE_TEST_PG_BINDIR", |run| text(run.postgres()?.bindir().to_owned())),
@@ -49,6 +52,7 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_PROMETHEUS", |run| text(promtool::find_or_install(&run.target)?.server)),
     ("BOWLINE_TEST_PROMTOOL", |run| text(promtool::find_or_install(&run.target)?.promtool)),
     ("BOWLINE_TEST_PYTHON", |run| text(python::for_tests(&run.target)?)),
+    (LANGGRAPH, |run| text(python::with_langgraph(&run.target)?)),
     ("BOWLINE_TEST_S3_URL", |run| run.s3_url()),
 ];
 
@@ -80,7 +84,10 @@ impl<'w> Resources<'w> {
 
     /// Provides everything up front, so that installation does not count towards a test's timeout.
     pub(super) fn provide_all(&mut self) -> Result<()> {
-        PROVIDERS.iter().try_for_each(|(name, _)| self.provide(name).map(drop))
+        PROVIDERS
+            .iter()
+            .filter(|(name, _)| *name != LANGGRAPH)
+            .try_for_each(|(name, _)| self.provide(name).map(drop))
     }
 
     fn s3_url(&mut self) -> Result<String> {

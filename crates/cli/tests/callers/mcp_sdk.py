@@ -1,0 +1,40 @@
+"""Calls the refund action with the official MCP SDK for Python. Repeating a tool call polls it."""
+
+import asyncio
+from typing import Any
+
+import httpx2
+from mcp import Client
+from mcp.client.streamable_http import streamable_http_client
+from project import AGENT_KEY, URL, request_for, reviewer
+
+
+async def refund(client: Any, order: str) -> Any:
+    while True:
+        result = await client.call_tool("refund", {"order": order, "amount": 140, "idempotency_key": order})
+        if result.structured_content["state"] not in ("awaiting_approval", "waiting", "running"):
+            return result
+        await asyncio.sleep(0.05)
+
+
+def decide() -> None:
+    reviewer.approve(request_for("approved"))
+    reviewer.reject(request_for("rejected"), "no receipt")
+
+
+async def main() -> None:
+    async with (
+        httpx2.AsyncClient(headers={"Authorization": f"Bearer {AGENT_KEY}"}, timeout=60, trust_env=False) as http,
+        Client(streamable_http_client(f"{URL}/api/v1/mcp", http_client=http)) as client,
+    ):
+        (tool,) = (await client.list_tools()).tools
+        assert set(tool.input_schema["required"]) == {"order", "amount", "idempotency_key"}, tool
+        approved, rejected, _ = await asyncio.gather(
+            refund(client, "approved"), refund(client, "rejected"), asyncio.to_thread(decide)
+        )
+        assert not approved.is_error and approved.structured_content["result"] == "seen", approved
+        assert rejected.is_error and "no receipt" in str(rejected.content), rejected
+        assert (await refund(client, "approved")).structured_content == approved.structured_content
+
+
+asyncio.run(main())

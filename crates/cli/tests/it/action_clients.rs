@@ -1,0 +1,252 @@
+//! The project of `bowline init` and its callers: the README, the CLI, the three clients, the MCP SDKs and LangGraph.
+//!
+//! The scripts are in `tests/callers`. Each test ends by comparing what the receiver accepted with what was permitted.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_client::{ActionRequest, ApiKey, CallState, Client, Url, WaitError};
+use bowline_conformance::free_port;
+use bowline_types::{AgentId, StoreId, StreamId, TenantId};
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use crate::author::Author;
+use crate::clients::{package, run};
+use crate::node::{ADMIN_KEY, BINARY, Ended, Node, bowline, bowline_in};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, from_xtask, until};
+
+mod sqlite {
+    tests! {
+        Sqlite: action_clients {
+            the_refund_of_the_readme_runs_as_pasted,
+            exit_codes_follow_the_outcome,
+            the_rust_client_calls_actions,
+            the_python_clients_call_actions,
+            the_python_mcp_sdk_calls_actions,
+            the_typescript_client_and_mcp_sdk_call_actions,
+            a_killed_langgraph_agent_refunds_once,
+        }
+    }
+}
+
+const CALLERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/callers");
+const SETTINGS: &str = include_str!("../../../../examples/refund/node.yaml");
+const PASSWORD: &str = "at least twelve characters";
+const PAY_KEY: &str = "the-payment-providers-key";
+
+/// A node with the refund project, a reviewer and an agent's `write` key.
+pub(crate) struct Project {
+    site: Arc<TestSite>,
+    node: Node,
+    organization: TenantId,
+    pub(crate) receiver: Receiver,
+    pub(crate) agent_key: String,
+    pub(crate) reviewer_token: String,
+}
+
+impl Project {
+    pub(crate) async fn start(site: &Arc<TestSite>, settings: &str) -> Self {
+        bowline(&site.path(""), &["init", "refunds"]).await.must(0);
+        let mut project = Self {
+            site: Arc::clone(site),
+            node: site.node("node").config(settings).start().await,
+            organization: TenantId::random(),
+            receiver: Receiver::start().await,
+            agent_key: String::new(),
+            reviewer_token: String::new(),
+        };
+        project.admin("approvals add-person reviewer --roles FINANCE --password-stdin").await.must(0);
+        project.admin("apply -f refunds/bowline.yaml").await.must(0);
+        project.reviewer_token =
+            text(&project.admin("approvals sign-in reviewer").await.json(0)["data"]["token"]);
+        let create =
+            format!("api-keys create --tenant {} --agent {}", project.organization, AgentId::random());
+        project.agent_key = text(&project.admin(&create).await.json(0)["apiKey"]);
+        project
+    }
+
+    pub(crate) async fn admin(&self, line: &str) -> Ended {
+        self.run(ADMIN_KEY, line).await
+    }
+
+    pub(crate) async fn run(&self, key: &str, line: &str) -> Ended {
+        let (url, organization) = (self.receiver.url(""), self.organization.to_string());
+        let environment = [
+            ("BOWLINE_URL", self.node.address()),
+            ("BOWLINE_API_KEY", key),
+            ("BOWLINE_ORGANIZATION", &organization),
+            ("BOWLINE_OUTPUT", "json"),
+            ("PAY_URL", &url),
+            ("PAY_KEY", PAY_KEY),
+            ("WEBHOOK_URL", &url),
+            ("WEBHOOK_SECRET", crate::apply::SECRET),
+        ];
+        let words: Vec<_> = line.split_whitespace().collect();
+        let stdin = if line.contains("reviewer") { PASSWORD } else { "" };
+        let ended = bowline_in(&self.site.path(""), &environment, &words, stdin).await;
+        assert!(!format!("{ended:?}").contains(PAY_KEY), "{ended:?}");
+        ended
+    }
+
+    pub(crate) fn client(&self, key: &str) -> Client {
+        let client = Client::new(Url::parse(self.node.address()).unwrap(), Some(ApiKey::new(key))).unwrap();
+        client.with_organization(self.organization).unwrap()
+    }
+
+    /// Waits for a request in the reviewer's inbox.
+    pub(crate) async fn request(&self) -> bowline_client::Approval {
+        let reviewer = self.client(&self.reviewer_token);
+        until(async || !reviewer.approval_inbox(None).await.unwrap().data.is_empty()).await;
+        reviewer.approval_inbox(None).await.unwrap().data.remove(0)
+    }
+
+    async fn script(&self, interpreter: &str, script: impl AsRef<Path>) {
+        let mut command = Command::new(interpreter);
+        command.arg(Path::new(CALLERS).join(script)).envs([
+            ("URL", self.node.address()),
+            ("ADMIN_KEY", ADMIN_KEY),
+            ("AGENT_KEY", &self.agent_key),
+            ("REVIEWER_TOKEN", &self.reviewer_token),
+            ("ORGANIZATION", &self.organization.to_string()),
+            ("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python/src")),
+            ("PYTHONDONTWRITEBYTECODE", "1"),
+            ("LANGSMITH_TRACING_V2", "false"),
+        ]);
+        run(&self.site, command, "").await;
+    }
+
+    /// The orders of the requests that the receiver accepted.
+    fn refunded(&self) -> Vec<String> {
+        let accepted = self.receiver.received().into_iter().filter(|request| request.answered == 200);
+        accepted
+            .map(|request| text(&serde_json::from_str::<Value>(&request.body).unwrap()["order"]))
+            .collect()
+    }
+}
+
+pub(crate) fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
+
+pub(crate) async fn the_refund_of_the_readme_runs_as_pasted(site: Arc<TestSite>) {
+    let (_, section) = include_str!("../../../../README.md").split_once("\n## An approved refund\n").unwrap();
+    let block = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0;
+    let (_, in_project) = block.split_once('\n').unwrap();
+    assert!(include_str!("../../../../examples/refund/README.md").contains(in_project));
+    let (port, python) = (free_port().to_string(), from_xtask("BOWLINE_TEST_PYTHON"));
+    let [binaries, python] = [BINARY, &python].map(|program| Path::new(program).parent().unwrap().display());
+    let mut shell = Command::new(from_xtask("BOWLINE_TEST_BASH"));
+    shell.args(["-ec", &format!("trap 'kill $(jobs -p)' EXIT\n{block}")]).env_clear().envs([
+        ("PATH", format!("{binaries}:{python}:/usr/bin:/bin")),
+        ("BOWLINE_URL", format!("http://127.0.0.1:{port}")),
+        ("PORT", port),
+        ("PAY_PORT", free_port().to_string()),
+    ]);
+    let printed = run(&site, shell, "").await;
+    assert_eq!(printed.matches("refunded 140 for order o-17").count(), 1, "{printed}");
+    assert!(bowline(&site.path(""), &["init", "refunds"]).await.must(2).stderr.contains("already exists"));
+}
+
+pub(crate) async fn exit_codes_follow_the_outcome(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    let expect = async |line: &str, exit: i32, state: &str| {
+        let call = project.admin(line).await.json(exit)["data"].take();
+        assert_eq!(call["state"], state, "{line}: {call}");
+        text(&call["id"])
+    };
+    let small = r#"actions call refund {"order":"small","amount":1} --key small"#;
+    project.receiver.queue(&[400]);
+    let id = expect(&format!("{small} --wait"), 1, "failed").await;
+    expect(small, 1, "failed").await;
+    expect(&format!("calls show {id}"), 0, "failed").await;
+    expect(&format!("calls retry {id} --wait"), 0, "succeeded").await;
+    project.admin(&format!("calls cancel {id}")).await.must(1);
+
+    let id =
+        expect(r#"actions call refund {"order":"large","amount":500} --key large"#, 0, "awaiting_approval")
+            .await;
+    expect(&format!("calls wait {id} --timeout 1"), 1, "awaiting_approval").await;
+    expect(&format!("calls cancel {id}"), 0, "cancelled").await;
+    expect(&format!("calls wait {id}"), 1, "cancelled").await;
+    assert!(project.admin("calls list --state cancelled --output wide").await.must(0).stdout.contains(&id));
+    project.admin(r#"actions call refund {"order":"invalid"} --key invalid"#).await.must(2);
+
+    let file = std::fs::read_to_string(site.path("refunds/bowline.yaml")).unwrap();
+    site.write("refunds/bowline.yaml", file.replace("idempotent: true", "idempotent: false"));
+    project.admin("apply -f refunds/bowline.yaml").await.must(0);
+    project.receiver.queue(&[500]);
+    let id = expect(&format!("{small}-2 --wait"), 1, "unknown").await;
+    expect(&format!("calls resolve {id} --as failed --reason checked"), 0, "failed").await;
+
+    for line in ["actions list --output table", "actions show refund --output table"] {
+        assert!(project.admin(line).await.must(0).stdout.contains("client:*"));
+    }
+    project.admin("actions delete refund").await.must(2);
+    project.admin("actions delete refund --yes").await.must(0);
+    project.admin("actions show refund").await.must(1);
+    assert_eq!(project.refunded(), ["small"]);
+}
+
+pub(crate) async fn the_rust_client_calls_actions(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    let [admin, agent, reviewer] =
+        [ADMIN_KEY, &project.agent_key, &project.reviewer_token].map(|key| project.client(key));
+    let refund = |order: &str| ActionRequest::new(json!({ "order": order, "amount": 140 }), order);
+    let minute = Duration::from_secs(60);
+
+    let call = agent.call_action("refund", &refund("approved")).await.unwrap();
+    assert!(matches!(agent.wait_for_call(&call.id, Duration::ZERO).await, Err(WaitError::Timeout(_))));
+    project.receiver.queue(&[400]);
+    reviewer.approve(&project.request().await, None).await.unwrap();
+    assert!(matches!(agent.wait_for_call(&call.id, minute).await, Err(WaitError::Failed(_))));
+    until(async || agent.stories(Some("needs_attention"), None).await.unwrap().data.len() == 1).await;
+    agent.retry_call(&call.id).await.unwrap();
+    assert_eq!(agent.wait_for_call(&call.id, minute).await.unwrap().result, Some(json!("seen")));
+
+    let author = Author::of(StreamId::new(project.organization, StoreId::random()));
+    author.register(&project.node.api()).await;
+    let note = bowline_ves::sign_envelope(author.draft("{}"), &author.key).unwrap();
+    let note_id = note.event_id.to_string();
+    admin.append_caused_by(&[note], &call.id).await.unwrap();
+    assert_eq!(agent.story(&note_id, Duration::ZERO).await.unwrap().id, call.story_id);
+    bowline_verify::bundle::verify(&agent.prove(&call.id).await.unwrap(), &[]).unwrap();
+
+    let second = agent.call_action("refund", &refund("cancelled").caused_by(note_id)).await.unwrap();
+    let second = agent.cancel_call(&second.id, "a duplicate").await.unwrap();
+    assert_eq!((second.state, second.story_id), (CallState::Cancelled, call.story_id));
+    assert_eq!(project.refunded(), ["approved"]);
+}
+
+pub(crate) async fn the_python_clients_call_actions(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    project.receiver.queue(&[400]);
+    project.script(&from_xtask("BOWLINE_TEST_PYTHON"), "python_client.py").await;
+    assert_eq!(project.refunded(), ["retried", "approved", "small"]);
+}
+
+pub(crate) async fn the_python_mcp_sdk_calls_actions(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    project.script(&from_xtask("BOWLINE_TEST_PYTHON"), "mcp_sdk.py").await;
+    assert_eq!(project.refunded(), ["approved"]);
+}
+
+pub(crate) async fn the_typescript_client_and_mcp_sdk_call_actions(site: Arc<TestSite>) {
+    let (folder, mut compiler) = (package(&site), Command::new("node"));
+    compiler.arg(folder.join("node_modules/typescript/bin/tsc")).arg("-p").arg(&folder);
+    run(&site, compiler, "").await;
+    std::fs::copy(format!("{CALLERS}/typescript.mjs"), folder.join("caller.mjs")).unwrap();
+    let project = Project::start(&site, SETTINGS).await;
+    project.receiver.queue(&[400]);
+    project.script("node", folder.join("caller.mjs")).await;
+    assert_eq!(project.refunded(), ["retried", "approved"]);
+}
+
+pub(crate) async fn a_killed_langgraph_agent_refunds_once(site: Arc<TestSite>) {
+    let python = from_xtask("BOWLINE_TEST_LANGGRAPH");
+    let project = Project::start(&site, SETTINGS).await;
+    project.script(&python, "graph.py").await;
+    assert_eq!(project.refunded(), ["approved"]);
+}

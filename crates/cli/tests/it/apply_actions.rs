@@ -1,0 +1,153 @@
+//! `bowline apply` with named actions, inbound sources and `--prune`, and the purchase example's guards.
+//!
+//! Each test starts from the refund project, which no other file may prune.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::action_clients::{Project, text};
+use crate::apply::SETTINGS;
+use crate::node::Ended;
+use crate::site::TestSite;
+
+on_both! {
+    apply_actions {
+        a_dry_run_finds_what_would_fail,
+        only_what_a_file_created_is_pruned,
+        a_writer_cannot_bypass_the_purchase_approval,
+    }
+}
+
+/// The purchase example with an inbound source.
+fn purchase() -> String {
+    include_str!("../../../../examples/purchase/purchase.yaml")
+        .replace("../../crates", concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        + "inbound_sources: [{name: shop, format: standard_webhooks, secret: \"${WEBHOOK_SECRET}\"}]\n"
+}
+
+/// The names in one of the report's lists that have this change.
+fn names(ended: &Ended, list: &str, change: &str) -> Vec<String> {
+    let report = ended.json(0);
+    report[list]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|one| one["change"] == change)
+        .map(|one| text(&one["name"]))
+        .collect()
+}
+
+pub(crate) async fn a_dry_run_finds_what_would_fail(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    let apply = async |file: &str, flags: &str| {
+        site.write("file.yaml", file);
+        project.admin(&format!("apply -f file.yaml {flags}")).await
+    };
+    let file = purchase();
+    for (valid, invalid, named) in [
+        (
+            "manifest:",
+            "manifest:\n      tools: {t: {kind: http, url: \"${PAY_URL}\", timeout_ms: 0}}",
+            "timeout_ms",
+        ),
+        ("use: pay", "use: buy", "action buy"),
+        ("use: pay", "use: refund", "agent:buyer"),
+        ("agent:buyer", "agent:seller", "agent:buyer"),
+        ("use: pay", "action: call_contract", "inline_contract_calls"),
+        ("inline_contract_calls: false", "", "bypass"),
+        ("inline_contract_calls", "inline_calls", "settings"),
+        ("workflow: Purchase", "workflow: Sale", "workflow Sale"),
+        ("entry: mint", "entry: print", "no function"),
+        ("format: standard_webhooks", "format: email", "format"),
+        ("secret: \"${WEBHOOK_SECRET}\"", "secret: whsec_c2hvcnQ", "secret"),
+    ] {
+        let ended = apply(&file.replace(valid, invalid), "--dry-run").await;
+        assert!(ended.must(2).stderr.contains(named), "{invalid}: {ended:?}");
+    }
+    assert_eq!(names(&apply(&file, "").await, "resources", "created").len(), 8);
+    assert_eq!(names(&apply(&file, "").await, "resources", "unchanged").len(), 9);
+    apply("settings: {inline_contract_calls: true}", "--dry-run").await.must(2);
+    let dangling = apply(&file.replace("name: pay", "name: buy"), "--prune").await;
+    assert!(dangling.must(2).stderr.contains("would delete"), "{dangling:?}");
+
+    let pruned = apply("triggers: []", "--prune").await;
+    assert_eq!(
+        names(&pruned, "orphans", "deleted"),
+        ["shop", "buy orders", "report purchases", "buyer", "pay", "Purchase"]
+    );
+    assert_eq!(names(&pruned, "orphans", "kept"), ["acc://credits.acme", "order.created"]);
+    assert_eq!(names(&apply(&file, "--dry-run").await, "resources", "created").len(), 6);
+
+    let refunds = std::fs::read_to_string(site.path("refunds/bowline.yaml")).unwrap();
+    let rotated = apply(&refunds.replace("${PAY_KEY}", "${PAY_KEY}2"), "").await;
+    assert_eq!(names(&rotated, "resources", "updated"), ["refund"]);
+}
+
+pub(crate) async fn only_what_a_file_created_is_pruned(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    let trigger = |name: &str| {
+        json!({
+            "name": name, "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": "a" }],
+            "actions": [{ "action_type": "rest", "config": { "url": project.receiver.url("/") } }],
+        })
+    };
+    let apply = async |folder: &str, triggers: &[&str], flags: &str| {
+        std::fs::create_dir_all(site.path(folder)).unwrap();
+        let mut file = json!({ "triggers": triggers.iter().copied().map(trigger).collect::<Vec<_>>() });
+        if folder.starts_with("checkout") {
+            file["id"] = json!("shop");
+        }
+        site.write(&format!("{folder}/bowline.yaml"), file.to_string());
+        project.admin(&format!("apply -f {folder}/bowline.yaml {flags}")).await
+    };
+    let admin = project.client(crate::node::ADMIN_KEY);
+    let create = async |name: &str| {
+        admin
+            .text(&bowline_client::Call::post(&["api", "v1", "triggers"], &trigger(name)).unwrap())
+            .await
+            .unwrap();
+    };
+    create("adopted").await;
+    apply("one", &["adopted", "old", "moved", "replaced"], "").await.must(0);
+    assert_eq!(apply("two", &["moved", "other"], "--prune").await.json(0)["orphans"], json!([]));
+    let listed = project.admin("triggers list").await.json(0);
+    let replaced = listed["data"].as_array().unwrap().iter().find(|one| one["name"] == "replaced").unwrap();
+    project.admin(&format!("triggers delete {} --yes", text(&replaced["id"]))).await.must(0);
+    create("replaced").await;
+
+    assert_eq!(names(&apply("one", &["new"], "").await, "orphans", "kept"), ["old", "moved", "replaced"]);
+    for flags in ["--prune --dry-run", "--prune"] {
+        assert_eq!(names(&apply("one", &["new"], flags).await, "orphans", "deleted"), ["old"]);
+    }
+    assert_eq!(apply("one", &["new"], "").await.json(0)["orphans"], json!([]));
+    apply("checkout-1", &["temporary"], "").await.must(0);
+    apply("checkout-2", &[], "--prune").await.must(0);
+
+    let listed = project.admin("triggers list").await.json(0);
+    let mut remaining: Vec<_> =
+        listed["data"].as_array().unwrap().iter().map(|one| text(&one["name"])).collect();
+    remaining.sort();
+    assert_eq!(remaining, ["adopted", "moved", "new", "other", "replaced"]);
+}
+
+pub(crate) async fn a_writer_cannot_bypass_the_purchase_approval(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    site.write("file.yaml", purchase());
+    project.admin("apply -f file.yaml").await.must(0);
+    let supply = async || {
+        let ended = project.admin("chain call acc://credits.acme totalSupply --query --output table").await;
+        ended.must(0).stdout.split_whitespace().last().unwrap().trim_matches('"').to_owned()
+    };
+    let (writer, arguments) = (&project.agent_key, json!({ "order": "o-1", "amount": 1000 }));
+    project.run(writer, &format!("actions call pay {arguments} --key o-1")).await.must(4);
+    let content = json!({ "tool": "purchase", "arguments": arguments });
+    project.run(writer, &format!("message send --to buyer --type request {content}")).await.must(0);
+    let request = project.request().await;
+    project.client(writer).approve(&request, None).await.unwrap_err();
+    assert_eq!(supply().await, "0");
+
+    project.client(&project.reviewer_token).approve(&request, None).await.unwrap();
+    project.receiver.until_received(1).await;
+    assert_eq!(supply().await, "1000");
+}
