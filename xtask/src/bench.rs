@@ -6,6 +6,7 @@
 //! signatures. Each figure is published with its settings and its machine. A quick run is for experiments, a
 //! comparison for judging a change: they write to a file only with `--output`.
 
+mod actions;
 mod agents;
 mod anchor;
 mod approvals;
@@ -84,6 +85,10 @@ pub(crate) enum Benchmark {
     /// Begins a million approvals, so it takes long. The Markdown goes to stdout and into the output file, between its
     /// `bench approvals` marks.
     Approvals(Options),
+    /// Measure durable HTTP calls next to Restate and DBOS, and the idle cost of calls that await approval
+    ///
+    /// Starts 100,000 approvals. The Markdown goes to stdout and into the output file, between its `bench actions` marks.
+    Actions(Options),
 
     /// Measure durable messages and failover on three nodes, against three members of etcd
     ///
@@ -192,6 +197,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         }
         Benchmark::Growth(options) => growth::run(workspace, options),
         Benchmark::Commit(options) => commit::run(workspace, options),
+        Benchmark::Actions(options) => actions::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Cluster(options) => cluster::run(workspace, options),
         Benchmark::Ingest(options) => ingest(workspace, options),

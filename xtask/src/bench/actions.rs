@@ -1,0 +1,352 @@
+//! `cargo xtask bench actions`: durable HTTP calls next to Restate and DBOS, and the cost of calls that await approval.
+//!
+//! The systems run one after another on loopback, with the same clients and receiver. A run fails unless the receiver got exactly
+//! one request per call.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::bars::{self, Judged};
+use super::load::ask;
+use super::node::{Launch, Node};
+use super::{ADMIN_API_KEY, Options, build, options_words, publish, report, scratch};
+use crate::postgres::{PrivatePostgres, free_port};
+use crate::workspace::Workspace;
+use crate::{npm, packages, python};
+
+const RESTATE: [&str; 2] = ["@restatedev/restate-server@1.8.1", "@restatedev/restate-sdk@1.17.2"];
+const DBOS: &str = "dbos==3.9.0 aiohttp==3.14.5";
+const ORGANIZATION: &str = "11111111-1111-4111-8111-111111111111";
+/// One organization and host may use four fifths of the workers, which is one per client.
+const SETTINGS: &str =
+    "approvals: {enabled: true}\ntriggers: {delivery: {allow: [127.0.0.1], workers: 80}}\n";
+const EVENTS: &str = "SELECT count(*) FROM ves_events";
+/// An idle PostgreSQL backend publishes its statistics within 10 seconds.
+const STATISTICS_DELAY: Duration = Duration::from_secs(11);
+/// The tolerance for "the same" between two idle measurements.
+const GROWTH_PERCENT_MAX: f64 = 120.0;
+
+struct Bench<'a> {
+    root: &'a Path,
+    scratch: &'a Path,
+    target: PathBuf,
+    binary: PathBuf,
+    postgres: PrivatePostgres,
+    receiver_port: u16,
+    is_quick: bool,
+}
+
+#[derive(Deserialize)]
+struct Throughput {
+    calls: u32,
+    received: u32,
+    calls_per_sec: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+}
+
+/// A peer's process, which is killed on drop.
+struct Peer(Child);
+
+/// Measures and writes the report; `false` if a full run misses a target.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    ensure!(!options.is_comparison(), "`bench actions` does not compare builds");
+    let scratch = scratch()?;
+    let bench = Bench {
+        root: workspace.root(),
+        scratch: scratch.path(),
+        target: workspace.metadata()?.target_directory.into_std_path_buf(),
+        binary: build(workspace, options)?.node,
+        postgres: PrivatePostgres::start_for_benchmarks()?,
+        receiver_port: free_port()?,
+        is_quick: options.quick,
+    };
+    let sqlite = bench.throughput(&refund(&bench.node("sqlite", None)?, false))?;
+    let (postgres, events_per_call) = bench.on_postgres()?;
+    let (restate, dbos) = (bench.restate()?, bench.dbos()?);
+    let peer = restate.calls_per_sec.max(dbos.calls_per_sec);
+    let mut judged = vec![
+        Judged::at_least(
+            "SQLite, relative to the faster peer",
+            100.0 * sqlite.calls_per_sec / peer,
+            "%",
+            100.0,
+        ),
+        Judged::at_least(
+            "PostgreSQL, relative to the faster peer",
+            100.0 * postgres.calls_per_sec / peer,
+            "%",
+            100.0,
+        ),
+        Judged::at_most("Events per call", events_per_call, "events", 2.0),
+    ];
+    let mut text = String::from("<!-- bench actions begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench actions{}`", options_words(options))?;
+    writeln!(
+        text,
+        "- Machine: {}\n- Peers: `{}`, `{DBOS}`\n",
+        report::machine(bench.scratch)?,
+        RESTATE.join(" ")
+    )?;
+    text.push_str("| System | Calls/s | p50 | p99 |\n|---|---:|---:|---:|\n");
+    for (name, row) in [
+        ("Bowline, SQLite", sqlite),
+        ("Bowline, PostgreSQL", postgres),
+        ("Restate", restate),
+        ("DBOS, PostgreSQL", dbos),
+    ] {
+        writeln!(
+            text,
+            "| {name} | {:.0} | {:.1} ms | {:.1} ms |",
+            row.calls_per_sec, row.p50_ms, row.p99_ms
+        )?;
+    }
+    judged.extend(bench.backlog(&mut text)?);
+    bars::write(&mut text, &judged)?;
+    publish(workspace, options, "actions", &(text + "\n<!-- bench actions end -->"))?;
+    Ok(bars::all_hold(&judged) || options.quick)
+}
+
+impl Bench<'_> {
+    /// Also returns the events per call.
+    fn on_postgres(&self) -> Result<(Throughput, f64)> {
+        let database = self.postgres.create_database("bench_actions")?;
+        let node = self.node("postgres", Some(&database))?;
+        let target = refund(&node, false);
+        self.load(&target, json!({ "count": 1 }))?;
+        let before = self.query(&database, EVENTS)?;
+        let throughput = self.throughput(&target)?;
+        node.stop()?;
+        let events_per_call = (self.query(&database, EVENTS)? - before) / f64::from(throughput.calls);
+        Ok((throughput, events_per_call))
+    }
+
+    /// Adds the table of an idle node's costs with two numbers of open calls, and compares them.
+    fn backlog(&self, text: &mut String) -> Result<Vec<Judged>> {
+        let database = self.postgres.create_database("bench_backlog")?;
+        let node = self.node("backlog", Some(&database))?;
+        let (small, large, idle_secs) = if self.is_quick { (30, 300, 3) } else { (10_000, 100_000, 60) };
+        let counters = || -> Result<[f64; 2]> {
+            let read = |sum: &str| {
+                self.query(
+                    &self.postgres.url(),
+                    &format!("SELECT {sum} FROM pg_stat_database WHERE datname = 'bench_backlog'"),
+                )
+            };
+            Ok([read("xact_commit + xact_rollback")?, read("tup_returned")?])
+        };
+        text.push_str("\n| Calls awaiting approval | Memory | Idle transactions/s | Idle rows read/s |\n|---:|---:|---:|---:|\n");
+        let mut measure = |total: u32, added: u32| -> Result<[f64; 3]> {
+            let load = self.load(&refund(&node, true), json!({ "count": added }))?;
+            ensure!(load.received == 0, "a call was sent without approval");
+            self.settle(&database)?;
+            let before = counters()?;
+            std::thread::sleep(Duration::from_secs(idle_secs));
+            let after = counters()?;
+            let [transactions, rows] = [0, 1].map(|index| (after[index] - before[index]) / idle_secs as f64);
+            let memory = node.memory_kib()? as f64 / 1024.0;
+            writeln!(text, "| {total} | {memory:.0} MiB | {transactions:.1} | {rows:.0} |")?;
+            Ok([memory, transactions, rows])
+        };
+        let (few, many) = (measure(small, small)?, measure(large, large - small)?);
+        text.push('\n');
+        node.stop()?;
+        let growth = |(index, name): (usize, &str)| {
+            let percent = 100.0 * many[index] / few[index].max(1.0);
+            Judged::at_most(
+                &format!("{name}, {large} calls relative to {small}"),
+                percent,
+                "%",
+                GROWTH_PERCENT_MAX,
+            )
+        };
+        Ok(["Memory", "Idle transactions", "Idle rows read"].into_iter().enumerate().map(growth).collect())
+    }
+
+    /// Waits until approval requests and projections are no longer being inserted.
+    fn settle(&self, database: &str) -> Result<()> {
+        const ROUNDS_MAX: usize = 200;
+        /// Periodic tasks insert a few rows.
+        const IDLE_ROWS_MAX: f64 = 100.0;
+        let inserted = || {
+            self.query(
+                database,
+                "SELECT tup_inserted FROM pg_stat_database WHERE datname = current_database()",
+            )
+        };
+        for _ in 0..ROUNDS_MAX {
+            let before = inserted()?;
+            std::thread::sleep(STATISTICS_DELAY);
+            if self.is_quick || inserted()? - before < IDLE_ROWS_MAX {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("the node did not become idle")
+    }
+
+    /// A node with the refund example.
+    fn node(&self, name: &str, database_url: Option<&str>) -> Result<Node> {
+        let (folder, config) = (self.scratch.join(name), self.scratch.join("node.yaml"));
+        fs::write(&config, SETTINGS)?;
+        let node = Node::start(&Launch {
+            binary: &self.binary,
+            folder: &folder,
+            api_key: ADMIN_API_KEY,
+            database_url,
+            config: Some(&config),
+            environment: &[],
+        })?;
+        let example = fs::read_to_string(self.root.join("examples/refund/bowline.yaml"))?;
+        fs::write(
+            folder.join("bowline.yaml"),
+            example.replace("    callers:", "    open_calls_max: 1000000\n    callers:"),
+        )?;
+        for line in ["approvals add-person reviewer --roles FINANCE", "apply -f bowline.yaml"] {
+            let mut command = Command::new(&self.binary);
+            command.args(line.split(' ')).current_dir(&folder).env_clear().envs([
+                ("BOWLINE_URL", node.url().as_str()),
+                ("BOWLINE_API_KEY", ADMIN_API_KEY),
+                ("BOWLINE_ORGANIZATION", ORGANIZATION),
+                ("BOWLINE_OUTPUT", "json"),
+                ("PAY_URL", &url(self.receiver_port)),
+                ("PAY_KEY", "bench_payment_key"),
+            ]);
+            ask::<Value>(&mut command, line)?;
+        }
+        Ok(node)
+    }
+
+    /// Restate asks GitHub for its latest release even without telemetry, so it runs in a network namespace with only loopback.
+    /// The PID namespace ends the servers together with the load generator.
+    fn restate(&self) -> Result<Throughput> {
+        const SCRIPT: &str = r#""$IP" link set lo up
+            "$NODE" "$SERVICE" 9080 "$RECEIVER" > /dev/null &
+            "$SERVER" > /dev/null &
+            "$NODE" "$LOAD" "$1" > /dev/null
+            "$NODE" "$LOAD" "$2""#;
+        let modules = npm::find_or_install(&self.target, "npm-restate", &RESTATE)?;
+        let service = modules.with_file_name("restate.mjs");
+        fs::copy(self.script("restate.mjs"), &service)?;
+        let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "x64" };
+        let registration = json!({
+            "url": url(9070) + "/deployments", "headers": {}, "body": { "uri": url(9080) }, "expected": "payments",
+        });
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net", "--pid", "--kill-child", "sh", "-ec", SCRIPT, "sh"]);
+        command.arg(self.argument(&registration, json!({ "count": 1 })));
+        command.arg(self.argument(&peer_refund(8080), self.timing()));
+        command.current_dir(self.scratch).env_clear().envs([
+            ("IP", packages::program_of("iproute2", "ip")?),
+            ("NODE", npm::node()?),
+            ("LOAD", self.script("load.mjs")),
+            ("SERVICE", service),
+            (
+                "SERVER",
+                modules.join(format!("@restatedev/restate-server-linux-{architecture}/bin/restate-server")),
+            ),
+        ]);
+        command.env("RECEIVER", url(self.receiver_port)).envs([
+            ("RESTATE_DISABLE_TELEMETRY", "true"),
+            ("RESTATE_LOGGING", "ERROR"),
+            ("RESTATE_LOG_FILTER", "error,octocrab=off"),
+            ("RESTATE_LISTEN_MODE", "tcp"),
+            ("RESTATE_BIND_IP", "127.0.0.1"),
+            ("RESTATE_ADVERTISED_HOST", "127.0.0.1"),
+        ]);
+        ask::<Throughput>(&mut command, "Restate in a network namespace")?.checked()
+    }
+
+    fn dbos(&self) -> Result<Throughput> {
+        let mut command = Command::new(python::find_or_install(&self.target, "python-dbos", DBOS)?);
+        let database = self.postgres.create_database("bench_dbos")?.replace("postgres://", "postgresql://");
+        let port = free_port()?;
+        command.arg(self.script("dbos_service.py")).args([
+            port.to_string(),
+            url(self.receiver_port),
+            database,
+        ]);
+        let _service = self.spawn(command.env_clear())?;
+        self.throughput(&peer_refund(port))
+    }
+
+    fn throughput(&self, target: &Value) -> Result<Throughput> {
+        self.load(target, self.timing())?.checked()
+    }
+
+    fn load(&self, target: &Value, extent: Value) -> Result<Throughput> {
+        ask(
+            Command::new(npm::node()?).arg(self.script("load.mjs")).arg(self.argument(target, extent)),
+            "the load generator",
+        )
+    }
+
+    /// The load generator's argument. `extent` has a duration or a count.
+    fn argument(&self, target: &Value, mut extent: Value) -> String {
+        (extent["target"], extent["receiver_port"]) = (target.clone(), self.receiver_port.into());
+        extent.to_string()
+    }
+
+    fn timing(&self) -> Value {
+        let (warmup_secs, seconds) = if self.is_quick { (1, 3) } else { (10, 20) };
+        json!({ "warmup_secs": warmup_secs, "seconds": seconds })
+    }
+
+    fn query(&self, database: &str, sql: &str) -> Result<f64> {
+        let output =
+            Command::new(self.postgres.bindir().join("psql")).args(["-XAtc", sql, database]).output()?;
+        let number = String::from_utf8_lossy(&output.stdout).trim().parse();
+        number.with_context(|| format!("{sql}: {}", String::from_utf8_lossy(&output.stderr)))
+    }
+
+    fn spawn(&self, command: &mut Command) -> Result<Peer> {
+        let child = command.current_dir(self.scratch).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        child.map(Peer).with_context(|| format!("cannot run {}", command.get_program().display()))
+    }
+
+    fn script(&self, name: &str) -> PathBuf {
+        self.root.join("xtask/src/bench/actions").join(name)
+    }
+}
+
+impl Throughput {
+    fn checked(self) -> Result<Self> {
+        ensure!(self.received == self.calls, "{} calls sent {} requests", self.calls, self.received);
+        eprintln!("{:.0} calls/s", self.calls_per_sec);
+        Ok(self)
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}
+
+fn refund(node: &Node, needs_approval: bool) -> Value {
+    let (amount, wait, expected) =
+        if needs_approval { (140, 0, "awaiting_approval") } else { (40, 25, "refunded") };
+    json!({
+        "url": format!("{}/api/v1/actions/refund/calls?wait={wait}", node.url()),
+        "headers": { "x-api-key": ADMIN_API_KEY, "x-organization-id": ORGANIZATION },
+        "body": { "arguments": { "order": "$KEY", "amount": amount }, "idempotency_key": "$KEY" },
+        "expected": expected,
+    })
+}
+
+fn peer_refund(port: u16) -> Value {
+    json!({
+        "url": url(port) + "/payments/refund", "headers": { "idempotency-key": "$KEY" },
+        "body": { "order": "$KEY", "amount": 40 }, "expected": "refunded",
+    })
+}
+
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
