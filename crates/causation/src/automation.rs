@@ -9,10 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bowline_store::StoreError;
-use bowline_types::{AgentId, EventId, StreamId, TenantId};
+use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::calls::{ACTION_INITIATOR, Approvals, Calls, EvmFinality, HostedAgents};
+use crate::work::{Work, WorkMark, WorkSource};
 use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, CopyEraser, Journal};
 
 /// The registry; cheap to clone.
@@ -28,6 +30,12 @@ struct Entries {
     deliveries: Option<Arc<dyn DeliveryIndex>>,
     subscriptions: Option<Arc<dyn Subscriptions>>,
     finality: Option<Arc<dyn Finality>>,
+    calls: Option<Arc<dyn Calls>>,
+    approvals: Option<Arc<dyn Approvals>>,
+    hosted_agents: Option<Arc<dyn HostedAgents>>,
+    evm_finality: Option<Arc<dyn EvmFinality>>,
+    work_sources: Vec<(&'static str, Arc<dyn WorkSource>)>,
+    remote_work: Vec<String>,
     erasers: Vec<Arc<dyn CopyEraser>>,
 }
 
@@ -44,6 +52,8 @@ pub struct DeliveryStatus {
     pub stream: StreamId,
     /// Its action's type.
     pub action_type: String,
+    /// Whether it executes a named action's call, which has a state of its own.
+    pub is_of_call: bool,
     /// Its state, such as `waiting`.
     pub state: &'static str,
     /// The last error, unless it has succeeded.
@@ -62,6 +72,21 @@ pub trait DeliveryIndex: fmt::Debug + Send + Sync {
         tenant_id: TenantId,
         event_id: EventId,
     ) -> Result<Vec<DeliveryStatus>, StoreError>;
+
+    /// The same jobs as work.
+    async fn work_of(&self, tenant_id: TenantId, event_id: EventId) -> Result<Vec<Work>, StoreError>;
+
+    /// The newest dead jobs, or else unfinished ones, before a mark: up to `limit` of each state.
+    async fn work(
+        &self,
+        tenant_id: Option<TenantId>,
+        has_failed: bool,
+        before: Option<WorkMark>,
+        limit: usize,
+    ) -> Result<Vec<Work>, StoreError>;
+
+    /// Cancels a job. Returns false if it is in flight or has ended.
+    async fn skip(&self, job_id: Uuid, now: Timestamp) -> Result<bool, StoreError>;
 }
 
 /// Delivers an organization's events to its agents.
@@ -111,6 +136,66 @@ impl Automation {
         self.entries().finality.clone()
     }
 
+    /// Registers the named actions.
+    pub fn register_calls(&self, provider: Arc<dyn Calls>) {
+        self.entries().calls = Some(provider);
+    }
+
+    /// The named actions, if this process provides that.
+    pub fn calls(&self) -> Option<Arc<dyn Calls>> {
+        self.entries().calls.clone()
+    }
+
+    /// Registers the approval requests.
+    pub fn register_approvals(&self, provider: Arc<dyn Approvals>) {
+        self.entries().approvals = Some(provider);
+    }
+
+    /// The approval requests, if this process provides that.
+    pub fn approvals(&self) -> Option<Arc<dyn Approvals>> {
+        self.entries().approvals.clone()
+    }
+
+    /// Registers the hosted agents.
+    pub fn register_hosted_agents(&self, provider: Arc<dyn HostedAgents>) {
+        self.entries().hosted_agents = Some(provider);
+    }
+
+    /// The hosted agents, if this process provides that.
+    pub fn hosted_agents(&self) -> Option<Arc<dyn HostedAgents>> {
+        self.entries().hosted_agents.clone()
+    }
+
+    /// Registers the finality of EVM chains.
+    pub fn register_evm_finality(&self, provider: Arc<dyn EvmFinality>) {
+        self.entries().evm_finality = Some(provider);
+    }
+
+    /// The finality of EVM chains, if this process provides that.
+    pub fn evm_finality(&self) -> Option<Arc<dyn EvmFinality>> {
+        self.entries().evm_finality.clone()
+    }
+
+    /// Registers a subsystem's unfinished work.
+    pub fn register_work(&self, name: &'static str, source: Arc<dyn WorkSource>) {
+        self.entries().work_sources.push((name, source));
+    }
+
+    /// The sources of unfinished work, with their names.
+    pub fn work_sources(&self) -> Vec<(&'static str, Arc<dyn WorkSource>)> {
+        self.entries().work_sources.clone()
+    }
+
+    /// Notes that a role keeps its work in another process.
+    pub fn register_remote_work(&self, role: &str) {
+        self.entries().remote_work.push(role.to_owned());
+    }
+
+    /// The roles whose work this process cannot read.
+    pub fn remote_work(&self) -> Vec<String> {
+        self.entries().remote_work.clone()
+    }
+
     /// Registers the index of deliveries.
     pub fn register_deliveries(&self, index: Arc<dyn DeliveryIndex>) {
         self.entries().deliveries = Some(index);
@@ -131,6 +216,15 @@ impl Automation {
     /// # Errors
     /// The handler's, or [`ActionError::Interrupted`] if there is none.
     pub async fn perform(&self, kind: ActionKind, request: &ActionRequest) -> Result<Value, ActionError> {
+        if kind == ActionKind::CallContract
+            && request.provenance.caused_by.via.as_ref().is_none_or(|via| via.kind != ACTION_INITIATOR)
+            && let Some(calls) = self.calls()
+            && !calls.allows_inline_contract_calls(request.tenant_id).await?
+            && !self.journal.has_signed(request.tenant_id, request.key).await?
+        {
+            let problem = "the organization has set `inline_contract_calls: false`; use a named action";
+            return Err(ActionError::Rejected(problem.to_owned()));
+        }
         let handler = self.entries().handlers.get(&kind).cloned();
         handler.ok_or_else(|| ActionError::Interrupted(kind.unsupported()))?.perform(request).await
     }

@@ -93,7 +93,7 @@ impl Journal {
         let position = log.position(self.line().store.as_ref(), first).await?;
         let key = format!("paid/{}", Uuid::new_v5(&position, &route));
         for earlier in self.listed(tenant_id, key.clone(), PAYMENTS_MAX).await? {
-            let results = self.effects(tenant_id, &earlier, 1).await?;
+            let results = self.result_of(tenant_id, &earlier).await?;
             let has_failed =
                 results.iter().any(|result| result.envelope.event_type == names::CONTRACT_FAILED);
             let event_id = earlier.envelope.event_id;

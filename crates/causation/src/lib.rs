@@ -6,20 +6,25 @@
 
 mod action;
 mod automation;
+pub mod calls;
 pub mod defect;
 mod eraser;
 mod evm_log;
 mod imports;
+mod joins;
 mod journal;
 mod lineage;
 pub mod restores;
 mod retraction;
+mod steps;
+pub mod work;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
 pub use automation::{Automation, DeliveryIndex, DeliveryStatus, Finality, RegistryGuard, Subscriptions};
-pub use bowline_records::{CausedBy, EventRef, Initiator, Link, is_bookkeeping, names};
+pub use bowline_records::{CausedBy, EventRef, Initiator, Link, call, is_bookkeeping, names};
 pub use eraser::CopyEraser;
 pub use evm_log::EvmLog;
 pub use journal::{Journal, NewEvent};
 pub use lineage::{Provenance, TIMER_INITIATOR};
 pub use retraction::EVENT_RETRACTED;
+pub use steps::STORY_IS_CANCELLED;

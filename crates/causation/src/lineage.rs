@@ -8,7 +8,8 @@ use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use bowline_ves::Hash;
 use serde::Deserialize;
 
-use crate::{ActionError, CausedBy, EventRef, Initiator, Journal, Link, names};
+use crate::calls::{ACTION_INITIATOR, CLIENT_INITIATOR};
+use crate::{ActionError, CausedBy, EventRef, Initiator, Journal, Link, STORY_IS_CANCELLED, call, names};
 
 /// Actions in one chain of causes.
 const DEPTH_MAX: usize = 16;
@@ -16,6 +17,8 @@ const DEPTH_MAX: usize = 16;
 const REPEATS_MAX: usize = 4;
 /// Events on the path to the first cause, including the steps of approvals.
 const PATH_EVENTS_MAX: usize = 10_000;
+/// Effects of a signing among which its result is sought.
+const SIGNING_EFFECTS_MAX: usize = 64;
 /// Causes after which a timer starts a new story, so that a periodic loop does not grow one without end.
 const TIMER_PATH_EVENTS_MAX: usize = 256;
 
@@ -58,6 +61,14 @@ impl Journal {
             }
             path = self.path_to(tenant_id, event).await?;
             self.require_standing((tenant_id, call_id), &path).await?;
+            // Named actions check at dispatch, so that the call ends as cancelled. An action that has taken effect must still report that.
+            if ![CLIENT_INITIATOR, ACTION_INITIATOR].contains(&via.kind.as_str())
+                && self.is_cancelled(tenant_id, &path).await?
+                && !self.has_signed(tenant_id, call_id).await?
+                && !self.has_result(tenant_id, call_id).await?
+            {
+                return Err(ActionError::Rejected(STORY_IS_CANCELLED.to_owned()));
+            }
         }
         if is_timer {
             let event = path.last().filter(|_| path.len() < TIMER_PATH_EVENTS_MAX).map(EventRef::of);
@@ -67,7 +78,11 @@ impl Journal {
         let path = &path[path.iter().rposition(follows_timer).unwrap_or(0)..];
         let unattended = path.rsplit(is_human_decision).next().unwrap_or_default();
         let earlier = unattended.iter().filter_map(|event| CausedBy::of(&event.envelope)?.via);
-        check_depth(&earlier.collect::<Vec<_>>(), &via)?;
+        // A client decides for itself how often it continues a story.
+        let chain: Vec<_> = earlier.chain([via.clone()]).collect();
+        if let Some([earlier @ .., next]) = chain.rsplit(|via| via.kind == CLIENT_INITIATOR).next() {
+            check_depth(earlier, next)?;
+        }
         Ok(Provenance {
             caused_by: CausedBy { event: path.last().map(EventRef::of), via: Some(via) },
             origin: path.first().map(|event| event.envelope.stream),
@@ -86,7 +101,7 @@ impl Journal {
         let mut path = vec![event];
         while let Some(effect) = path.last() {
             let Some(link) = Link::of(&effect.envelope) else {
-                match self.cause_of_erased(tenant_id, effect).await? {
+                match self.unnamed_cause(tenant_id, effect).await? {
                     Some(cause) if path.len() <= PATH_EVENTS_MAX => path.push(cause),
                     _ => break,
                 }
@@ -110,7 +125,10 @@ impl Journal {
     }
 
     /// The path to a named cause. It is empty if there is none, or if this node does not have it.
-    pub(crate) async fn path_of(
+    ///
+    /// # Errors
+    /// As [`Self::path_to`].
+    pub async fn path_of(
         &self,
         tenant_id: TenantId,
         caused_by: &CausedBy,
@@ -154,6 +172,13 @@ impl Journal {
                     store.read(Self::entity_query(stream, names::CONVERSATION, id, limit)).await?.events,
                 );
             }
+            (names::JOURNAL_STORE, _, names::ACTION_REQUESTED) => {
+                let stream = StreamId::new(tenant_id, names::APPROVALS_STORE);
+                found.splice(
+                    ..0,
+                    store.event(stream, EventId::new(call::approval_id(envelope.event_id))).await?,
+                );
+            }
             (names::JOURNAL_STORE, _, names::CONTRACT_CALLED) => {
                 for emitted in Self::payload::<Called>(cause)?.emitted {
                     found.extend(store.event(emitted.stream(), emitted.event_id).await?);
@@ -185,16 +210,40 @@ impl Journal {
         hash: Hash,
     ) -> Result<Option<StoredEvent>, StoreError> {
         let Some(signed) = self.listed(tenant_id, hash.to_string(), 1).await?.pop() else { return Ok(None) };
-        Ok(Some(self.effects(tenant_id, &signed, 1).await?.pop().unwrap_or(signed)))
+        Ok(Some(self.result_of(tenant_id, &signed).await?.unwrap_or(signed)))
+    }
+
+    /// The organization whose account signed a transaction.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn sender_of(&self, transaction: Hash) -> Result<Option<TenantId>, StoreError> {
+        let streams = self.line().store.streams_of_event(Self::pointer_id(&transaction.to_string())).await?;
+        Ok(streams
+            .iter()
+            .find(|stream| stream.store_id == names::JOURNAL_STORE)
+            .map(|stream| stream.tenant_id))
+    }
+
+    /// The result of a `contract.signed`. A cancellation or a client's call can be among its effects too.
+    pub(crate) async fn result_of(
+        &self,
+        tenant_id: TenantId,
+        signed: &StoredEvent,
+    ) -> Result<Option<StoredEvent>, StoreError> {
+        let mut effects = self.effects(tenant_id, signed, SIGNING_EFFECTS_MAX).await?.into_iter();
+        Ok(effects.find(|effect| {
+            [names::CONTRACT_CALLED, names::CONTRACT_FAILED].contains(&effect.envelope.event_type.as_str())
+        }))
     }
 
     /// The cause of an event whose link was in its erased payload. The journal still lists the event under that cause's ID.
-    async fn cause_of_erased(
+    pub(crate) async fn cause_of_erased(
         &self,
         tenant_id: TenantId,
         effect: &StoredEvent,
     ) -> Result<Option<StoredEvent>, StoreError> {
-        let (store, envelope) = (&self.line().store, &effect.envelope);
+        let envelope = &effect.envelope;
         let key = match envelope.source_agent_id {
             _ if !is_erased(effect) => None,
             names::JOURNAL_SIGNER => Some(envelope.entity_id.clone()),
@@ -208,6 +257,16 @@ impl Journal {
         let Some(id) = key.and_then(|key| key.parse().ok()).filter(|id| *id != envelope.event_id) else {
             return Ok(None);
         };
+        self.listing_cause(tenant_id, id).await
+    }
+
+    /// The event that the journal means when it lists effects under this ID.
+    pub(crate) async fn listing_cause(
+        &self,
+        tenant_id: TenantId,
+        id: EventId,
+    ) -> Result<Option<StoredEvent>, StoreError> {
+        let store = &self.line().store;
         let mut streams = store.streams_of_event(id).await?;
         streams.retain(|stream| [tenant_id, public_tenant()].contains(&stream.tenant_id));
         // A client can reuse the ID in another store. The node's own event wins, and otherwise the first.

@@ -8,7 +8,7 @@ use bowline_types::{EventId, TenantId, json_value, public_tenant};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::{ActionError, CausedBy, EventRef, Journal, NewEvent, names};
+use crate::{ActionError, CausedBy, EventRef, Journal, NewEvent, STORY_IS_CANCELLED, names};
 
 /// The journal event that says that a chain retracted its cause.
 pub const EVENT_RETRACTED: &str = "event.retracted";
@@ -31,18 +31,26 @@ impl Journal {
     /// # Errors
     /// The store failed.
     pub async fn is_retracted(&self, event: &StoredEvent) -> Result<bool, StoreError> {
+        Ok(self.current_version(event).await?.is_none())
+    }
+
+    /// The ID of an event, or of its copy in another block after a reorg. `None` if it is retracted.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn current_version(&self, event: &StoredEvent) -> Result<Option<EventId>, StoreError> {
         let (store, envelope) = (&self.line().store, &event.envelope);
         let (stream, mut event_id) = (envelope.stream, envelope.event_id);
         if stream.tenant_id != public_tenant() {
-            return Ok(false);
+            return Ok(Some(event_id));
         }
         loop {
             let retraction = match store.event(stream, evm_retraction_id(event_id)).await? {
                 None => store.event(stream, chain_retraction_id(event_id)).await?,
                 found => found,
             };
-            let Some(retraction) = retraction else { return Ok(false) };
-            let Some(occurrence) = occurrence_of(&retraction) else { return Ok(true) };
+            let Some(retraction) = retraction else { return Ok(Some(event_id)) };
+            let Some(occurrence) = occurrence_of(&retraction) else { return Ok(None) };
             let mut query = ReadQuery {
                 from: retraction.receipt.sequence_number + 1,
                 event_type: Some(envelope.event_type.clone()),
@@ -56,7 +64,7 @@ impl Journal {
                 match (returned, page.next) {
                     (Some(returned), _) => break returned.envelope.event_id,
                     (None, Some(next)) => query.from = next,
-                    (None, None) => return Ok(true),
+                    (None, None) => return Ok(None),
                 }
             };
         }
@@ -94,7 +102,7 @@ impl Journal {
         }
     }
 
-    /// Rejects a request or transaction whose cause was retracted.
+    /// Rejects a request or transaction whose cause was retracted, or whose story was cancelled.
     ///
     /// # Errors
     /// [`ActionError::Rejected`], or the store failed.
@@ -104,6 +112,9 @@ impl Journal {
         caused_by: &CausedBy,
     ) -> Result<(), ActionError> {
         let path = self.path_of(tenant_id, caused_by).await?;
+        if self.is_cancelled(tenant_id, &path).await? {
+            return Err(ActionError::Rejected(STORY_IS_CANCELLED.to_owned()));
+        }
         self.retraction_in(&path).await?.map_or(Ok(()), |reason| Err(ActionError::Rejected(reason)))
     }
 

@@ -75,6 +75,9 @@ impl Treatment {
                 names::JOURNAL_STORE,
                 names::CONTRACT_SIGNED | names::CONTRACT_CALLED | names::CONTRACT_FAILED,
             ) => Self::Retained("the transaction is part of a chain block"),
+            (names::JOURNAL_STORE, event_type) if event_type.starts_with(names::ACTION_PREFIX) => {
+                Self::Payload
+            }
             (names::AGENTS_STORE, _) if envelope.entity_type == names::CONVERSATION => Self::Message,
             (names::JOURNAL_STORE | names::AGENTS_STORE, _) => Self::Bookkeeping,
             _ => Self::Payload,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use bowline_causation::{Automation, Journal};
 use bowline_http::{Access, AccessConfig, EventStreamLimits, EventStreams, KeyRegistry};
 use bowline_line::explain::{ChapterSource, LineChapters};
 use bowline_line::{Handle, SharedStreams};
@@ -109,6 +110,7 @@ pub(crate) struct Api(Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) route_guard: Option<Arc<dyn bowline_part::RouteGuard>>,
     pub(crate) line: Handle,
+    pub(crate) journal: Journal,
     pub(crate) schemas: Registry,
     pub(crate) limits: Limits,
     pub(crate) metrics: MetricsHandle,
@@ -166,6 +168,7 @@ impl Api {
         let own: Arc<dyn ChapterSource> = Arc::new(LineChapters::new(store, line.commitments.clone()));
         let told = SharedStreams::new(line.reader.clone(), Told::new);
         let api = Self(Arc::new(Inner {
+            journal: Automation::new(line.clone()).journal().clone(),
             line,
             schemas,
             limits,

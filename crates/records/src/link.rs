@@ -29,7 +29,7 @@ pub struct EventRef {
 /// The trigger or agent that requested an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initiator {
-    /// `trigger`, `endpoint`, `agent` or `timer`.
+    /// `trigger`, `endpoint`, `agent`, `timer`, `client` or `action`.
     pub kind: String,
     /// Its ID.
     pub id: Uuid,
@@ -62,6 +62,11 @@ pub enum Link {
 #[derive(Deserialize)]
 struct Derived {
     caused_by: CausedBy,
+}
+
+#[derive(Deserialize)]
+struct Join {
+    event: EventRef,
 }
 
 #[derive(Deserialize)]
@@ -132,6 +137,16 @@ impl CausedBy {
 }
 
 impl Link {
+    /// The type of the journal event that stands between a client's event and the cause that the client named.
+    pub const JOIN_EVENT: &str = "story.joined";
+
+    /// The client's event that a [`Self::JOIN_EVENT`] names.
+    pub fn joined_event(envelope: &Envelope) -> Option<EventRef> {
+        let is_join =
+            envelope.stream.store_id == names::JOURNAL_STORE && envelope.event_type == Self::JOIN_EVENT;
+        is_join.then(|| members::<Join>(envelope))?.map(|join| join.event)
+    }
+
     /// The link of an event; `None` if it names no cause.
     pub fn of(envelope: &Envelope) -> Option<Self> {
         let StreamId { tenant_id, store_id } = envelope.stream;
@@ -148,10 +163,13 @@ impl Link {
         CausedBy::of(envelope)?.event.map(Self::Event)
     }
 
-    /// Whether `effect` names exactly this event as its cause.
+    /// Whether `effect` names exactly this event as its cause, or `cause` is its join.
     pub fn joins(cause: &Envelope, effect: &Envelope) -> bool {
         match Self::of(effect) {
-            None => false,
+            None => Self::joined_event(cause).is_some_and(|named| {
+                (named.stream(), named.event_id) == (effect.stream, effect.event_id)
+                    && named.hash == event_signing_hash(effect)
+            }),
             Some(Self::Event(named)) => {
                 (named.stream(), named.event_id) == (cause.stream, cause.event_id)
                     && named.hash == event_signing_hash(cause)
@@ -171,7 +189,8 @@ impl Link {
 /// Whether an event only serves the journal itself. Triggers ignore these.
 pub fn is_bookkeeping(envelope: &Envelope) -> bool {
     envelope.stream.store_id == names::JOURNAL_STORE
-        && [names::POINTER, names::CONTRACT_SIGNED, names::RESTORED].contains(&envelope.event_type.as_str())
+        && [names::POINTER, names::CONTRACT_SIGNED, names::RESTORED, Link::JOIN_EVENT]
+            .contains(&envelope.event_type.as_str())
 }
 
 fn seen(envelope: &Envelope) -> Option<Seen> {

@@ -281,6 +281,7 @@ fn verify_link(envelope: &Envelope, cause: Option<usize>, earlier: &[VerifiedSte
     let is_erased =
         |event: &Envelope| event.payload.is_removed() && event.stream.tenant_id != public_tenant();
     let follows = |cause: &Envelope| match Link::of(envelope) {
+        None if Link::joins(cause, envelope) => true,
         None => is_erased(envelope) && listed_cause(envelope).is_none_or(|id| id == cause.event_id),
         Some(Link::Transaction(_)) if is_erased(cause) => cause.stream.store_id == names::JOURNAL_STORE,
         Some(_) => Link::joins(cause, envelope),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_client::{ApiError, Call, Client, EncryptionKey, RECIPIENTS_MAX, Retries};
-use bowline_types::StreamId;
+use bowline_types::{EventId, StreamId};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -87,6 +87,9 @@ pub(crate) struct Options {
     /// Encrypt payloads to this public key from `bowline encryption keygen`; repeatable
     #[arg(long, value_name = "KEY")]
     encrypt_to: Vec<EncryptionKey>,
+    /// Add the events to the story of this event or call
+    #[arg(long, value_name = "ID")]
+    caused_by: Option<EventId>,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -130,7 +133,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         buffered: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
     };
     reader.start(source)?;
-    let sender = Sender { client: &client, batch, bar: &bar };
+    let sender = Sender { client: &client, batch, bar: &bar, caused_by: options.caused_by };
     send(context, stream, &sender, received, origin).await
 }
 

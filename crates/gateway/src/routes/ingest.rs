@@ -24,7 +24,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::dialect::Dialect;
-use super::refusal;
+use super::{joins, refusal};
 use crate::metrics::{EVENTS_RECEIVED, INGEST_SECONDS, REQUEST_EVENTS};
 use crate::state::Api;
 
@@ -55,6 +55,10 @@ struct IngestRequest<'a> {
     #[serde(borrow)]
     #[schema(value_type = Vec<schemas::Envelope>)]
     events: Events<'a>,
+    /// The event or call whose story the new events join. It requires write permission for the whole organization.
+    #[serde(alias = "caused_by")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    caused_by: Option<EventId>,
 }
 
 struct Events<'a> {
@@ -164,6 +168,7 @@ struct Candidate {
 /// A parsed batch.
 struct Batch {
     agent_id: AgentId,
+    caused_by: Option<EventId>,
     events: usize,
     candidates: Vec<Candidate>,
     signatures: MlDsaSignatures,
@@ -253,6 +258,7 @@ fn parse(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
     }
     let mut batch = Batch {
         agent_id: request.agent_id,
+        caused_by: request.caused_by,
         events,
         candidates: Vec::with_capacity(events),
         signatures: MlDsaSignatures::new(),
@@ -322,7 +328,7 @@ async fn take(
     batch: Batch,
     dialect: Dialect,
 ) -> Result<Response, ApiError> {
-    let Batch { agent_id, candidates, signatures, mut rejections, .. } = batch;
+    let Batch { agent_id, caused_by, candidates, signatures, mut rejections, .. } = batch;
     principal.require_agent(agent_id)?;
     let stream = stream_of(&candidates)?;
     if let Some(stream) = stream {
@@ -330,6 +336,9 @@ async fn take(
     }
     let places: Vec<_> = candidates.iter().map(|c| (c.index, c.envelope.event_id)).collect();
     let envelopes: Vec<_> = candidates.into_iter().map(|c| c.envelope).collect();
+    if let Some(cause) = caused_by {
+        Box::pin(joins::record(api, principal, cause, &envelopes)).await?;
+    }
     let span = OpenSpan::begin(SpanKind::Internal, TraceContext::current());
     // A write of its own, so only for traces that are recorded.
     if let (Some(stream), Some(context)) = (stream, span.context().filter(|context| context.is_sampled)) {

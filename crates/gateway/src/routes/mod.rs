@@ -25,6 +25,7 @@ mod follow;
 pub(crate) mod health;
 mod history;
 mod ingest;
+mod joins;
 mod key_bundle;
 mod key_directory;
 mod key_registration;

@@ -18,7 +18,7 @@ pub const FORMAT: &str = "bowline-proof-bundle/1";
 /// The format of a bundle with an erased event, which an older verifier would report as tampering.
 pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 
-/// The format of a bundle with restore records.
+/// The format of a bundle with restore records, named actions' calls or clients' joined events.
 pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 
 /// A story with everything that is needed to verify it offline.
@@ -26,7 +26,7 @@ pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records.
+    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls or joined events.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]

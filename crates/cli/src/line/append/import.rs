@@ -90,7 +90,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         runtime: Handle::current(),
     };
     reader.start(file)?;
-    let sender = Sender { client: &client, batch, bar: &bar };
+    let sender = Sender { client: &client, batch, bar: &bar, caused_by: None };
     let origin = Origin::Export { first: report.sequence_start };
     send(context, report.stream, &sender, received, origin).await
 }

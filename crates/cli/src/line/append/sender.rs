@@ -159,6 +159,7 @@ pub(super) struct Sender<'a> {
     /// Events in one request at most.
     pub(super) batch: usize,
     pub(super) bar: &'a ProgressBar,
+    pub(super) caused_by: Option<EventId>,
 }
 
 impl Sender<'_> {
@@ -207,7 +208,7 @@ impl Sender<'_> {
 
     async fn send(&self, batch: Vec<SignedLine>, tally: &mut Tally) -> Result<(), Failure> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
-        let call = Call::ingest(body(&batch, first));
+        let call = Call::ingest(body(&batch, first, self.caused_by));
         tally.unconfirmed = Some((first.line, last.line));
         let mut retries = Retries::default();
         let (answer, receipts) = match self.answer(&call, &mut retries).await {
@@ -250,7 +251,7 @@ impl Sender<'_> {
 }
 
 /// The request's body; all of its events are of the first one's agent.
-fn body(batch: &[SignedLine], first: &SignedLine) -> Bytes {
+fn body(batch: &[SignedLine], first: &SignedLine, caused_by: Option<EventId>) -> Bytes {
     let bytes = batch.iter().map(|line| line.json.len() + 1).sum::<usize>();
     let mut body = String::with_capacity(bytes + 80);
     body.push_str(&format!("{{\"agentId\":\"{}\",\"events\":[", first.agent_id));
@@ -260,7 +261,9 @@ fn body(batch: &[SignedLine], first: &SignedLine) -> Bytes {
         }
         body.push_str(&line.json);
     }
-    body.push_str("]}");
+    body.push(']');
+    body.extend(caused_by.map(|cause| format!(",\"causedBy\":\"{cause}\"")));
+    body.push('}');
     body.into()
 }
 

@@ -1,0 +1,50 @@
+//! Finds the step that a client names as a cause, and whether its story is cancelled.
+//!
+//! Both read the line itself, because a projection lags.
+
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{EventId, StreamId, TenantId, public_tenant};
+
+use crate::{Journal, call, names};
+
+/// Why an action of a cancelled story is rejected.
+pub const STORY_IS_CANCELLED: &str = "its story was cancelled";
+
+impl Journal {
+    /// The event with this ID, or a call's success or else its request. `None` unless exactly one is visible to the organization.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn find_cause(
+        &self,
+        tenant_id: TenantId,
+        id: EventId,
+    ) -> Result<Option<(StreamId, EventId)>, StoreError> {
+        for event_id in [call::success_id(id.uuid()), call::request_id(id.uuid())] {
+            if self.get(tenant_id, event_id).await?.is_some() {
+                return Ok(Some((Self::stream(tenant_id), event_id)));
+            }
+        }
+        let mut streams = self.line().store.streams_of_event(id).await?;
+        streams.retain(|stream| [tenant_id, public_tenant()].contains(&stream.tenant_id));
+        let own = self.own_streams(&streams, id).await?;
+        Ok(match (own.as_slice(), streams.as_slice()) {
+            ([stream], _) | ([], [stream]) => Some((*stream, id)),
+            _ => None,
+        })
+    }
+
+    /// The ID of a story's `story.cancelled`.
+    pub fn cancellation_id(first: &StoredEvent) -> EventId {
+        Self::pointer_id(&format!("{}/{}", names::STORY_CANCELLED, first.signing_hash))
+    }
+
+    /// Whether the story of a path of causes is cancelled.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn is_cancelled(&self, tenant_id: TenantId, path: &[StoredEvent]) -> Result<bool, StoreError> {
+        let Some(first) = path.first() else { return Ok(false) };
+        Ok(self.get(tenant_id, Self::cancellation_id(first)).await?.is_some())
+    }
+}

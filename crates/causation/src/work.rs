@@ -1,0 +1,59 @@
+//! Unfinished and failed work, as each subsystem reports it for the status of stories.
+//!
+//! It is read from the subsystems' own stores on request. Nothing here is signed, and nothing is authorized by it.
+
+use async_trait::async_trait;
+use bowline_store::StoreError;
+use bowline_types::{EventId, StreamId, TenantId, Timestamp};
+use bowline_ves::Envelope;
+use uuid::Uuid;
+
+/// A position in a list of work: a time, and an ID that breaks ties.
+pub type WorkMark = (Timestamp, Uuid);
+
+/// A delivery, call, message or bridge write.
+#[derive(Debug, Clone)]
+pub struct Work {
+    /// Such as `delivery`.
+    pub kind: &'static str,
+    /// Its ID in its subsystem.
+    pub id: String,
+    /// Its position.
+    pub mark: WorkMark,
+    /// `None` if it belongs to the node.
+    pub tenant_id: Option<TenantId>,
+    /// The step that it belongs to.
+    pub event: Option<(StreamId, EventId)>,
+    /// The call that it waits for. While that is open, only the call's state counts.
+    pub call_id: Option<Uuid>,
+    /// Its state.
+    pub state: WorkState,
+}
+
+/// The state of [`Work`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WorkState {
+    /// It is queued or in flight.
+    Running,
+    /// A person has yet to decide.
+    AwaitingApproval,
+    /// An operator must act.
+    Failed {
+        /// What went wrong.
+        message: String,
+        /// The command that retries or settles it.
+        fix: String,
+    },
+    /// It does not affect the status.
+    Settled,
+}
+
+/// A subsystem whose work is bounded, but not indexed by event.
+#[async_trait]
+pub trait WorkSource: Send + Sync {
+    /// Whether it can have work for this step. It is not read for a story without such a step.
+    fn concerns(&self, step: &Envelope) -> bool;
+
+    /// The work of one organization, or all work.
+    async fn work(&self, tenant_id: Option<TenantId>) -> Result<Vec<Work>, StoreError>;
+}

@@ -1,0 +1,54 @@
+//! The `causedBy` member of an ingest request.
+//!
+//! The joins are durable before the events are appended, so a trigger never sees such an event without its cause.
+
+use bowline_causation::calls::client_caller;
+use bowline_causation::{CausedBy, EventRef};
+use bowline_http::{ApiError, Principal};
+use bowline_store::Permission;
+use bowline_store::features::{self, Feature};
+use bowline_types::{Code, EventId, public_tenant};
+use bowline_ves::Envelope;
+use futures_util::future::try_join_all;
+
+use crate::state::Api;
+
+const FIELD: &str = "causedBy";
+/// Every action reads all of its causes, so a client must not grow a chain without end.
+const CAUSES_MAX: usize = 1_000;
+/// Joins that are written concurrently, and can share a commit.
+const CONCURRENT_JOINS_MAX: usize = 16;
+
+pub(super) async fn record(
+    api: &Api,
+    principal: &Principal,
+    cause: EventId,
+    envelopes: &[Envelope],
+) -> Result<(), ApiError> {
+    let Some(tenant_id) = envelopes.first().map(|first| first.stream.tenant_id) else { return Ok(()) };
+    principal.require_whole_tenant(Permission::Write, tenant_id)?;
+    let unknown =
+        || ApiError::field(FIELD, "must be the ID of exactly one event or call of this organization");
+    let found = api.journal.find_cause(tenant_id, cause).await?.filter(|_| tenant_id != public_tenant());
+    let (stream, event_id) = found.ok_or_else(unknown)?;
+    let cause = api.line.store.event(stream, event_id).await?.ok_or_else(unknown)?;
+    let (_, via) = client_caller(principal.agent_id, principal.who());
+    let caused_by = CausedBy { event: Some(EventRef::of(&cause)), via: Some(via) };
+    if api.journal.path_to(tenant_id, cause).await?.len() > CAUSES_MAX {
+        return Err(ApiError::field(
+            FIELD,
+            format!("ends a chain of more than {CAUSES_MAX} steps; name an earlier step"),
+        ));
+    }
+    features::require(&api.line.store.engine(), Feature::STORY_CONTROL).await?;
+    for chunk in envelopes.chunks(CONCURRENT_JOINS_MAX) {
+        let joins: Vec<_> = chunk.iter().map(|envelope| api.journal.join(envelope, &caused_by)).collect();
+        try_join_all(joins).await.map_err(|error| {
+            ApiError::new(
+                Code::ServiceUnavailable,
+                format!("no event was appended, because the cause cannot be recorded: {error}"),
+            )
+        })?;
+    }
+    Ok(())
+}
