@@ -31,7 +31,7 @@ use crate::config::Config;
 use crate::host::OpenError;
 use crate::listener::Listener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
-use crate::native::SendToAgent;
+use crate::native::{HostStatus, SendToAgent};
 use crate::notices::AGENTS;
 use crate::routes::AgentRoutes;
 use crate::services::Services;
@@ -229,9 +229,13 @@ impl Part for AgentPart {
         dependencies: &Dependencies<'_>,
         automation: &Automation,
     ) -> Result<Built, PartError> {
-        let without = |state: AgentRoutes| Built { routes: Some(state.into_router()), ..Built::default() };
+        let without =
+            |state: AgentRoutes| Built { routes: Some(state.into_router(automation)), ..Built::default() };
         if !self.config.enabled {
             return Ok(without(AgentRoutes::Unset));
+        }
+        if !dependencies.runs_here || self.other_host.is_some() {
+            automation.register_remote_work(NAME);
         }
         if !dependencies.runs_here {
             return Ok(without(AgentRoutes::Elsewhere));
@@ -261,12 +265,15 @@ impl Part for AgentPart {
             journal: automation.journal().clone(),
         };
         automation.register(ActionKind::SendToAgent, Arc::new(handler));
+        let status = Arc::new(HostStatus((*host).clone()));
+        automation.register_hosted_agents(Arc::clone(&status) as _);
+        automation.register_work(NAME, status);
         let automation = automation.clone();
         let stopping = Shutdown::new();
         let member = self.member.get().cloned();
         let state = AgentRoutes::here(host.clone(), member.clone(), metrics.clone(), stopping.clone());
         Ok(Built {
-            routes: Some(state.into_router()),
+            routes: Some(state.into_router(&automation)),
             chapters: vec![Arc::new(AgentChapters(host.clone()))],
             facts: vec![Arc::new(Figures(host.clone()))],
             grace: GRACE,

@@ -74,8 +74,8 @@ impl Services {
             Router::new(registry.clone(), store.clone(), traces.clone(), Arc::clone(&clock), &config);
         let tasks = Tasks::new(router.clone(), registry.clone(), clock);
         let notices = Notices::new(line.clone(), store.clone(), secret);
-        let tools =
-            Tools::new(router.clone(), notices.clone(), &config, secret).map_err(OpenError::Failed)?;
+        let tools = Tools::new((router.clone(), registry.clone()), notices.clone(), &config, secret)
+            .map_err(OpenError::Failed)?;
         let host = Host::new(HostParts {
             notices,
             router: Arc::new(router.clone()),

@@ -7,7 +7,9 @@
 
 mod dispatch;
 pub(crate) mod event_log;
+pub(crate) mod named;
 mod native;
+mod outcomes;
 mod queue;
 mod secrets;
 
@@ -26,10 +28,11 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::outcomes::CallWaiters;
 use self::queue::CallQueue;
 use self::secrets::ToolSecrets;
 use crate::Config;
-use crate::host::{Agent, Origin, ToolCaller};
+use crate::host::{Agent, Origin, Registry, ToolCaller};
 use crate::model::{
     CONTENT_BYTES_MAX, Content, Draft, FailureReason, Manifest, ManifestError, Message, Party, Performative,
     TOOL_TIMEOUT_MS_MAX, ToolAccess, ToolKind,
@@ -56,6 +59,7 @@ pub(crate) struct Tools(OpaqueArc<Inner>);
 #[derive(Debug)]
 struct Inner {
     router: Router,
+    registry: Registry,
     notices: Notices,
     client: ToolClient,
     /// Set once all parts of the node have registered their actions.
@@ -64,6 +68,7 @@ struct Inner {
     /// Agents run on threads outside of the runtime.
     runtime: Handle,
     queue: CallQueue,
+    waiters: CallWaiters,
     secrets: ToolSecrets,
     calls: TaskTracker,
     /// No further call starts.
@@ -92,25 +97,42 @@ struct PendingToolCall {
     id: String,
     tool: String,
     module_hash: Option<bowline_ves::Hash>,
+    /// The named action that it calls.
+    named: Option<String>,
     /// An earlier process may have performed it.
     is_resumed: bool,
 }
 
 impl ToolCaller for Tools {
     fn call(&self, agent: &Arc<Agent>, cause: &Arc<Message>, call: ToolCall) {
-        self.enqueue(agent, cause, call, false);
+        let named = agent.manifest().actions.get(&call.tool).and_then(|grant| grant.named.clone());
+        self.enqueue(agent, cause, (call, named), false);
     }
 
     fn interrupted(&self, agent: Arc<Agent>, call: ToolCallRecord) {
         let ToolCallRecord { id, tool, cause, .. } = call;
+        if let Some((arguments, action)) = named::recorded_call(&cause) {
+            return self.enqueue(
+                &agent,
+                &cause,
+                (ToolCall { id, tool, arguments, module_hash: None }, Some(action)),
+                true,
+            );
+        }
         if agent.manifest().actions.contains_key(&tool)
             && let Ok([arguments]) = serde_json::from_str::<[Content; 1]>(cause.content.as_str())
         {
-            return self.enqueue(&agent, &cause, ToolCall { id, tool, arguments, module_hash: None }, true);
+            return self.enqueue(
+                &agent,
+                &cause,
+                (ToolCall { id, tool, arguments, module_hash: None }, None),
+                true,
+            );
         }
         let problem = "the node terminated before the tool responded".to_owned();
         let (tools, unknown) = (self.clone(), ToolError::new(ToolOutcome::Unknown, problem));
-        let asked = PendingToolCall { agent, cause, id, tool, module_hash: None, is_resumed: true };
+        let asked =
+            PendingToolCall { agent, cause, id, tool, module_hash: None, named: None, is_resumed: true };
         let work = async move { tools.answer(asked, Err(unknown)).await };
         self.0.calls.spawn_on(work, &self.0.runtime);
     }
@@ -144,7 +166,7 @@ impl Tools {
     /// # Errors
     /// A setting that can't be read, for people.
     pub(crate) fn new(
-        router: Router,
+        (router, registry): (Router, Registry),
         notices: Notices,
         config: &Config,
         secret: &Secret,
@@ -156,12 +178,14 @@ impl Tools {
         let (queue, secrets) = (CallQueue::new(), ToolSecrets::new(secret));
         Ok(Self(OpaqueArc::new(Inner {
             router,
+            registry,
             notices,
             client,
             automation: OnceLock::new(),
             log_location: Default::default(),
             runtime,
             queue,
+            waiters: CallWaiters::default(),
             secrets,
             calls,
             stop,
@@ -192,13 +216,21 @@ impl Tools {
         manifest.tools.iter().filter_map(problem).collect()
     }
 
-    fn enqueue(&self, agent: &Arc<Agent>, cause: &Message, call: ToolCall, is_resumed: bool) {
+    fn enqueue(
+        &self,
+        agent: &Arc<Agent>,
+        cause: &Message,
+        (call, named): (ToolCall, Option<String>),
+        is_resumed: bool,
+    ) {
         let ToolCall { id, tool, arguments, module_hash } = call;
         let mut ticket = self.0.queue.enqueue(agent.tenant_id(), agent.id(), arguments.as_str().len());
         // A queued call must not keep a large message in memory.
         let cause = Arc::new(Message { content: Content::null(), ..cause.clone() });
-        let (tools, is_native) = (self.clone(), !agent.manifest().tools.contains_key(&tool));
-        let asked = PendingToolCall { agent: Arc::clone(agent), cause, id, tool, module_hash, is_resumed };
+        let (tools, is_native) =
+            (self.clone(), named.is_some() || !agent.manifest().tools.contains_key(&tool));
+        let asked =
+            PendingToolCall { agent: Arc::clone(agent), cause, id, tool, module_hash, named, is_resumed };
         let work = async move {
             let result = match &mut ticket {
                 Ok(ticket) if is_native => {

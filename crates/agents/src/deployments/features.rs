@@ -17,6 +17,9 @@ pub(super) async fn require(
     if !manifest.actions.is_empty() || !manifest.events.is_empty() {
         features::require(engine, Feature::NATIVE_ACTIONS).await?;
     }
+    if manifest.actions.values().any(|grant| grant.named.is_some()) {
+        features::require(engine, Feature::NAMED_ACTIONS).await?;
+    }
     if manifest.signed_by.is_some() {
         features::require(engine, Feature::SIGNED_BY).await?;
     }

@@ -201,11 +201,14 @@ fn ends_run_in_failure(message: &Message) -> bool {
 }
 
 /// The disk's record of a tool call: if the process ends before the answer, the agent gets a `failure` after the next
-/// start. A native action is resumed instead, so its record has the arguments, wrapped in a list, as the content.
+/// start. A native action is resumed instead, so its record has the arguments, wrapped in a list, as the content. The name
+/// of a named action follows them.
 fn under_way(agent: &Agent, cause: &Message, call: &ToolCall) -> Change {
-    let is_native = agent.manifest().actions.contains_key(&call.tool);
-    let content =
-        is_native.then(|| Content::of(&[&call.arguments]).ok()).flatten().unwrap_or_else(Content::null);
+    let content = agent.manifest().actions.get(&call.tool).and_then(|grant| match &grant.named {
+        Some(action) => Content::of(&(&call.arguments, action)).ok(),
+        None => Content::of(&[&call.arguments]).ok(),
+    });
+    let content = content.unwrap_or_else(Content::null);
     let cause = Arc::new(Message { content, ..cause.clone() });
     let (agent, id, tool) = (agent.id(), call.id.clone(), call.tool.clone());
     Change::ToolCall(Box::new(ToolCallRecord { agent, id, tool, cause }))

@@ -53,7 +53,7 @@ pub struct Manifest {
     pub environment: BTreeMap<String, String>,
     /// Tools that the agent may call, keyed by the name it uses for each.
     pub tools: BTreeMap<String, ToolAccess>,
-    /// Native actions that the agent may call as tools, keyed by the name it uses for each.
+    /// Native and named actions that the agent may call as tools, keyed by the name it uses for each.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub actions: BTreeMap<String, ActionGrant>,
     /// Types of the organization's events that the agent receives as messages; `*` is a wildcard.
@@ -215,6 +215,11 @@ impl Manifest {
             (entries(self.subscriptions.len()), "subscriptions", "must have at most 100 entries"),
             (entries(self.environment.len()), "environment", "must have at most 100 entries"),
             (entries(self.tools.len()), "tools", "must have at most 100 entries"),
+            (
+                self.actions.values().all(ActionGrant::is_valid),
+                "actions",
+                "each must have either `action`, or `use` with the name of an action",
+            ),
             (entries(self.actions.len()), "actions", "must have at most 100 entries"),
             (
                 self.actions.keys().all(|name| !self.tools.contains_key(name)),
@@ -240,7 +245,7 @@ impl Manifest {
         let arguments = self.actions.iter().flat_map(|(tool, grant)| {
             grant.arguments.iter().filter_map(move |(name, value)| {
                 let problem =
-                    format!("{tool}.arguments.{name}: {}", grant.action.argument_problem(name, value)?);
+                    format!("{tool}.arguments.{name}: {}", grant.action?.argument_problem(name, value)?);
                 Some(ManifestError { field: "actions", problem })
             })
         });

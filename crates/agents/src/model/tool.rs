@@ -84,17 +84,31 @@ pub enum ToolKind {
     Mcp,
 }
 
-/// A native action that an agent may call as a tool.
+/// A native or named action that an agent may call as a tool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AgentAction)]
 pub struct ActionGrant {
-    /// `append_event`, `start_approval`, `send_to_agent` or `call_contract`.
-    #[schema(value_type = String)]
-    pub action: ActionKind,
+    /// `append_event`, `start_approval`, `send_to_agent` or `call_contract`. Required without `use`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = String, required = false)]
+    pub action: Option<ActionKind>,
+    /// A named action, which must list the agent among its callers.
+    #[serde(default, rename = "use", skip_serializing_if = "Option::is_none")]
+    pub named: Option<String>,
     /// Arguments that the agent cannot change, such as the contract. It passes the others with each call.
     #[serde(default)]
     pub arguments: Map<String, Value>,
+}
+
+impl ActionGrant {
+    pub(super) fn is_valid(&self) -> bool {
+        let is_name = |name: &String| {
+            (1..=64).contains(&name.len())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+        };
+        self.action.is_some() != self.named.is_some() && self.named.as_ref().is_none_or(is_name)
+    }
 }
 
 /// How an agent appears to MCP clients. The tool has the agent's name.

@@ -1,7 +1,9 @@
 //! How events reach agents: the `send_to_agent` action, and the subscriptions in manifests.
 
 mod send;
+mod status;
 mod subscriptions;
 
 pub(crate) use self::send::SendToAgent;
+pub(crate) use self::status::HostStatus;
 pub(crate) use self::subscriptions::Subscriber;

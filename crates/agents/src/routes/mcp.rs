@@ -1,4 +1,5 @@
-//! The node as an MCP server over streamable HTTP. Each agent whose manifest has `mcp` is a tool.
+//! The node as an MCP server over streamable HTTP. Each agent whose manifest has `mcp` is a tool, and so is each named action
+//! that lists the client.
 //!
 //! The server keeps no sessions: every request is authorized by its own API key and sees one organization. Listing needs read
 //! permission, and calling needs write permission.
@@ -6,10 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
+use bowline_causation::calls::client_caller;
 use bowline_http::{ApiError, Member, RawBody, parse_json};
 use bowline_store::Permission;
 use bowline_types::{Code, check_json, parse_foreign};
@@ -25,6 +28,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use super::mcp_actions::{ActionAccess, ActionTools, tool_of};
 use super::{AgentRoutes, Open};
 use crate::host::instances::first_of;
 use crate::host::{Agent, Origin};
@@ -50,25 +54,38 @@ struct McpMessage {
     error: Option<Value>,
 }
 
-/// Exchange a message with the node's MCP server, whose tools are the agents that opt in.
+/// Exchange a message with the node's MCP server, whose tools are the caller's named actions and the agents that opt in.
 #[utoipa::path(post, path = "/api/v1/mcp", operation_id = "call_mcp_server", tag = "agents",
     request_body(content = McpMessage, description = "A JSON-RPC message of the Model Context Protocol"), responses(
     (status = 200, description = "The JSON-RPC response",
         content((String = "text/event-stream"), (McpMessage = "application/json"))),
     (status = 202, description = "The notification was accepted"),
-    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process has neither agents nor named actions")))]
 pub(super) async fn serve(
     State(state): State<AgentRoutes>,
+    Extension(access): Extension<ActionAccess>,
     member: Member,
     parts: Parts,
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
     member.any(Permission::Read)?;
-    let open = Arc::clone(state.writable().await?);
+    let open = match state.open() {
+        Err(_) if access.automation.calls().is_some() => None,
+        _ => Some(Arc::clone(state.writable().await?)),
+    };
     let origin = Open::client(member.one(Permission::Read)?, &member);
     // Applies the node's limits on JSON before the library parses the body.
     parse_json::<IgnoredAny>(&body)?;
-    let server = Server { open, origin, may_call: member.one(Permission::Write).is_ok() };
+    let (caller, via) = client_caller(member.principal.agent_id, member.who());
+    let tools = open.as_ref().map(|open| open.host.tools().clone());
+    let actions = member.one(Permission::Write).ok().map(|tenant_id| ActionTools {
+        access,
+        tools,
+        tenant_id,
+        caller,
+        via,
+    });
+    let server = Server { agents: open.map(|open| AgentTools { open, origin }), actions };
     // The credential already protects against DNS rebinding, and the node may have any host name.
     let mut config = StreamableHttpServerConfig::default().disable_allowed_hosts();
     (config.legacy_session_mode, config.max_request_body_bytes) = (false, body.len());
@@ -90,12 +107,45 @@ pub(super) async fn serve(
 
 #[derive(Clone)]
 struct Server {
+    /// `None` if this process hosts none.
+    agents: Option<AgentTools>,
+    /// `None` without write permission.
+    actions: Option<ActionTools>,
+}
+
+#[derive(Clone)]
+struct AgentTools {
     open: Arc<Open>,
     origin: Origin,
-    may_call: bool,
 }
 
 impl Server {
+    /// An agent's tool takes precedence over an action with the same name.
+    fn agent(&self, name: &str) -> Option<(&AgentTools, McpExposure, Arc<Agent>)> {
+        let agents = self.agents.as_ref()?;
+        let agent = agents.open.host.agents().find(agents.origin.tenant_id, name)?;
+        Some((agents, agents.exposure(&agent)?, agent))
+    }
+}
+
+impl AgentTools {
+    fn page(&self, from: u64) -> ListToolsResult {
+        let agents = self.open.host.agents().of_tenant(Some(self.origin.tenant_id));
+        let mut exposed = agents
+            .iter()
+            .filter(|agent| agent.position() >= from)
+            .filter_map(|agent| Some((agent, self.exposure(agent)?)));
+        let tools = exposed.by_ref().take(PAGE_TOOLS).map(|(agent, exposure)| {
+            let schema = exposure
+                .input_schema
+                .unwrap_or_else(|| JsonObject::from_iter([("type".to_owned(), "object".into())]));
+            Tool::new(agent.name().to_string(), exposure.description, schema)
+        });
+        let mut page = ListToolsResult::with_all_items(tools.collect());
+        page.next_cursor = exposed.next().map(|(agent, _)| agent.position().to_string());
+        page
+    }
+
     /// Replicas share the tool of their first instance.
     fn exposure(&self, agent: &Agent) -> Option<McpExposure> {
         agent.manifest().mcp.clone().filter(|_| first_of(self.open.host.agents(), agent).is_none())
@@ -139,19 +189,22 @@ impl ServerHandler for Server {
     ) -> Result<ListToolsResult, ErrorData> {
         let cursor = page.and_then(|page| page.cursor).map(|cursor| cursor.parse::<u64>()).transpose();
         let from = cursor.map_err(|_| ErrorData::invalid_params("invalid cursor", None))?.unwrap_or_default();
-        let agents = self.open.host.agents().of_tenant(Some(self.origin.tenant_id));
-        let mut exposed = agents
-            .iter()
-            .filter(|agent| agent.position() >= from)
-            .filter_map(|agent| Some((agent, self.exposure(agent)?)));
-        let tools = exposed.by_ref().take(PAGE_TOOLS).map(|(agent, exposure)| {
-            let schema = exposure
-                .input_schema
-                .unwrap_or_else(|| JsonObject::from_iter([("type".to_owned(), "object".into())]));
-            Tool::new(agent.name().to_string(), exposure.description, schema)
-        });
-        let mut page = ListToolsResult::with_all_items(tools.collect());
-        page.next_cursor = exposed.next().map(|(agent, _)| agent.position().to_string());
+        let mut page = self
+            .agents
+            .as_ref()
+            .map_or_else(|| ListToolsResult::with_all_items(Vec::new()), |agents| agents.page(from));
+        if let Some(actions) = self.actions.as_ref().filter(|_| page.next_cursor.is_none()) {
+            match actions.list().await {
+                Ok(listed) => page.tools.extend(
+                    listed.into_iter().filter(|action| self.agent(&action.name).is_none()).map(tool_of),
+                ),
+                // Agents work without the event log.
+                Err(error) if !page.tools.is_empty() => {
+                    tracing::warn!(component = "agents", %error, "An MCP tool list omits the named actions")
+                }
+                Err(error) => return Err(ErrorData::internal_error(error.to_string(), None)),
+            }
+        }
         Ok(page)
     }
 
@@ -160,19 +213,25 @@ impl ServerHandler for Server {
         call: CallToolRequestParams,
         context: RequestContext<RoleServer>,
     ) -> Result<CallToolResponse, ErrorData> {
-        if !self.may_call {
+        let Some(actions) = &self.actions else {
             return Err(ErrorData::invalid_request(
                 "calling a tool requires an API key with write permission",
                 None,
             ));
-        }
-        let agent = self.open.host.agents().find(self.origin.tenant_id, &call.name);
-        let (exposure, agent) = agent
-            .and_then(|agent| Some((self.exposure(&agent)?, agent)))
-            .ok_or_else(|| ErrorData::invalid_params(format!("unknown tool `{:.64}`", call.name), None))?;
+        };
+        let Some((agents, exposure, agent)) = self.agent(&call.name) else {
+            let listed =
+                actions.list().await.map_err(|error| ErrorData::internal_error(error.to_string(), None))?;
+            let action = listed.into_iter().find(|action| action.name == call.name).ok_or_else(|| {
+                ErrorData::invalid_params(format!("unknown tool `{:.64}`", call.name), None)
+            })?;
+            return Ok(CallToolResponse::Complete(
+                Box::pin(actions.call(action, call.arguments.unwrap_or_default())).await,
+            ));
+        };
         let reply = context
             .ct
-            .run_until_cancelled(self.ask(&agent, &exposure, call.arguments.unwrap_or_default()))
+            .run_until_cancelled(agents.ask(&agent, &exposure, call.arguments.unwrap_or_default()))
             .await;
         Ok(CallToolResponse::Complete(
             match reply.unwrap_or_else(|| Err("the call was cancelled".to_owned())) {

@@ -19,6 +19,7 @@ pub(crate) mod letters;
 mod lifecycle;
 pub(crate) mod logs;
 mod mcp;
+mod mcp_actions;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod node_request;
@@ -33,8 +34,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use axum::middleware::from_fn_with_state;
+use axum::{Extension, Router};
+use bowline_causation::Automation;
 use bowline_http::{Access, Action, ApiError, Member, Routes, Waiting, WaitingRequests, routes};
 use bowline_runtime::{Shutdown, compute};
 use bowline_types::{Code, TenantId};
@@ -42,6 +44,7 @@ use serde_json::json;
 
 use self::forwarding::NodeService;
 use self::jobs::Jobs;
+use self::mcp_actions::ActionAccess;
 use crate::cluster::ClusterMember;
 use crate::host::{Agent, HostError};
 use crate::metrics::AgentMetrics;
@@ -107,8 +110,10 @@ impl AgentRoutes {
     }
 
     /// The routes with this state. A cluster member also starts serving the requests that other nodes forward.
-    pub(crate) fn into_router(self) -> Router {
-        let mut router = Router::from(routes());
+    pub(crate) fn into_router(self, automation: &Automation) -> Router {
+        let actions =
+            ActionAccess { automation: automation.clone(), waiting: WaitingRequests::new(WAITING_MAX) };
+        let mut router = Router::from(routes()).route_layer(Extension(actions));
         if let Self::Here(open) = &self
             && let Some(member) = &open.member
         {
@@ -227,6 +232,7 @@ pub(crate) fn routes() -> Routes<AgentRoutes> {
         .with(routes!(conversations::show))
         .with(routes!(tasks::begin, tasks::list))
         .with(routes!(tasks::show))
+        .with(routes!(deploy::check))
         .with(routes!(deployments::list))
         .with(routes!(deployments::show))
         .with(routes!(deployments::roll_back))

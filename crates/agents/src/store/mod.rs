@@ -24,6 +24,7 @@ mod replica;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 mod waiting;
 mod writer;
 
@@ -60,6 +61,7 @@ pub(crate) use self::replica::{
     ReplicaView, Unit, Update,
 };
 use self::tables::{DEATHS, KEYS, LETTERS, NOTICES, STATES};
+pub(crate) use self::unfinished::UnfinishedRecord;
 use self::writer::{Answer, Job, Writer};
 use crate::model::MessageId;
 

@@ -80,10 +80,17 @@ impl Tools {
             let access = manifest.tools.get(&asked.tool).ok_or_else(|| not_called(NO_SUCH_TOOL))?;
             let prepared = self.prepare(access.clone(), asked, arguments).await?;
             self.require_unretracted(ticket, asked).await?;
+            let mut checked_at = Instant::now();
             if manifest.audit || asked.cause.is_audited {
                 self.record_request(asked, arguments, &prepared).await?;
             }
             self.may_call(ticket, &asked.agent).await?;
+            // The story may have been cancelled while the agent was stopped.
+            while checked_at.elapsed() >= POLL_INTERVAL {
+                self.require_unretracted(ticket, asked).await?;
+                checked_at = Instant::now();
+                self.may_call(ticket, &asked.agent).await?;
+            }
             if Arc::ptr_eq(&manifest, &asked.agent.manifest()) {
                 break prepared;
             }

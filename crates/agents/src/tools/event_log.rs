@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::Tools;
 use super::dispatch::POLL_INTERVAL;
+use super::named::CallsRequest;
 
 pub(crate) const LOG_SERVICE: &str = "agents.log";
 const CALL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -31,6 +32,7 @@ pub(super) enum LogRequest {
     Trace { tenant_id: TenantId, key: EventId, cause: Option<EventRef>, follows_timer: bool, via: Initiator },
     Perform(ActionKind, ActionRequest),
     RequireUnretracted(TenantId, CausedBy),
+    Calls(CallsRequest),
 }
 
 impl Tools {
@@ -80,6 +82,7 @@ impl Tools {
                 let cause = cause.map(|cause| (cause.stream(), cause.event_id));
                 Ok(json!(journal.trace((tenant_id, key), cause, via).await?))
             }
+            LogRequest::Calls(request) => Ok(json!(request.execute(automation).await)),
             LogRequest::Perform(kind, request) => automation.perform(kind, &request).await,
             LogRequest::RequireUnretracted(tenant_id, caused_by) => {
                 journal.require_unretracted(tenant_id, &caused_by).await.map(|()| Value::Null)

@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_causation::{ActionError, ActionKind, ActionRequest, Automation, Initiator};
+use bowline_causation::{
+    ActionError, ActionKind, ActionRequest, Automation, Initiator, Provenance, STORY_IS_CANCELLED,
+};
 use bowline_deliveries::{ToolError, ToolOutcome};
-use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
+use bowline_types::{EventId, JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use futures_util::future::BoxFuture;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
@@ -20,9 +22,9 @@ use super::{PendingToolCall, Tools, not_called};
 use crate::model::{ActionGrant, Content, LogLevel};
 
 const ARGUMENTS_BYTES_MAX: usize = 1 << 20;
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interrupted attempts, about five minutes' worth, after which the agent is told that the outcome is unknown.
-const INTERRUPTIONS_MAX: u32 = 300;
+pub(super) const INTERRUPTIONS_MAX: u32 = 300;
 
 /// Why an attempt has no result.
 enum AttemptError {
@@ -66,6 +68,9 @@ impl Tools {
         call: &PendingToolCall,
         arguments: &Content,
     ) -> Option<Result<Box<RawValue>, ToolError>> {
+        if let Some(action) = &call.named {
+            return Box::pin(self.call_named(ticket, call, (action, arguments))).await;
+        }
         let (mut interruptions, mut may_have_run) = (0, call.is_resumed);
         loop {
             let result = match self.may_call(ticket, &call.agent).await {
@@ -101,10 +106,33 @@ impl Tools {
     }
 
     /// Leaves a dead letter for a problem that the agent cannot resolve, and might ignore.
-    fn report_to_operator(&self, call: &PendingToolCall, problem: &str) {
+    pub(super) fn report_to_operator(&self, call: &PendingToolCall, problem: &str) {
         let letter =
             call.agent.bury_run(&self.0.router, &call.cause, &format!("action `{}`: {problem}", call.tool));
         self.0.router.store().commit(vec![letter], |_| {});
+    }
+
+    /// Traces the cause of a call. A rejection is reported to the operator, unless it is the operator's own cancellation.
+    pub(super) async fn trace(
+        &self,
+        call: &PendingToolCall,
+        key: EventId,
+    ) -> Result<Provenance, ActionError> {
+        let tenant_id = call.agent.tenant_id();
+        let (cause, follows_timer) = (call.cause.story(), call.cause.id.follows_timer());
+        let via = Initiator {
+            kind: "agent".to_owned(),
+            id: call.agent.id().uuid(),
+            name: call.agent.name().to_string(),
+        };
+        let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via };
+        let traced = self.query_log(trace).await;
+        if let Err(ActionError::Rejected(problem) | ActionError::Loop(problem)) = &traced
+            && problem != STORY_IS_CANCELLED
+        {
+            self.report_to_operator(call, problem);
+        }
+        traced
     }
 
     async fn attempt(
@@ -118,8 +146,10 @@ impl Tools {
             call.id.parse().map_err(|_| ActionError::Rejected("the call's ID is damaged".to_owned()))?;
         let failed = |problem: String| AttemptError::Blocked(ToolError::new(ToolOutcome::Failed, problem));
         let granted = match manifest.actions.get(&call.tool) {
-            Some(grant) => granted_arguments(grant, arguments).map(|all| (grant.action, all)).map_err(failed),
-            None => Err(AttemptError::Blocked(not_called(NO_SUCH_TOOL))),
+            Some(grant @ ActionGrant { action: Some(kind), .. }) => {
+                granted_arguments(grant, arguments).map(|all| (*kind, Value::Object(all))).map_err(failed)
+            }
+            _ => Err(AttemptError::Blocked(not_called(NO_SUCH_TOOL))),
         };
         let (kind, arguments) = match granted {
             Ok((ActionKind::CallContract, arguments)) => (ActionKind::CallContract, arguments),
@@ -132,16 +162,8 @@ impl Tools {
         if !self.query_log::<bool>(LogRequest::Supports(kind)).await? {
             return Err(failed(kind.unsupported()));
         }
-        let (cause, follows_timer) = (call.cause.story(), call.cause.id.follows_timer());
-        let via = Initiator {
-            kind: "agent".to_owned(),
-            id: call.agent.id().uuid(),
-            name: call.agent.name().to_string(),
-        };
-        let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via };
-        let provenance = match self.query_log(trace).await {
+        let provenance = match self.trace(call, key).await {
             Err(error @ (ActionError::Rejected(_) | ActionError::Loop(_))) => {
-                self.report_to_operator(call, &error.to_string());
                 return Err(AttemptError::Blocked(tool_error(&error)));
             }
             other => other?,
@@ -167,7 +189,7 @@ fn tool_error(error: &ActionError) -> ToolError {
     ToolError::new(outcome, error.to_string())
 }
 
-fn granted_arguments(grant: &ActionGrant, given: &Content) -> Result<Value, String> {
+pub(super) fn granted_arguments(grant: &ActionGrant, given: &Content) -> Result<Map<String, Value>, String> {
     let given = given.as_str().as_bytes();
     if given.len() > ARGUMENTS_BYTES_MAX || json_tree_bytes(given) > JSON_TREE_BYTES_MAX {
         return Err("the arguments exceed 1 MiB, or 32 MiB when parsed".to_owned());
@@ -180,5 +202,5 @@ fn granted_arguments(grant: &ActionGrant, given: &Content) -> Result<Value, Stri
             return Err(format!("the manifest fixes the argument `{name}`"));
         }
     }
-    Ok(arguments.into())
+    Ok(arguments)
 }

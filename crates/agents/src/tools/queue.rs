@@ -79,6 +79,11 @@ impl Ticket {
         }
     }
 
+    /// Frees all permits of a call that only waits for its result.
+    pub(super) fn release(&mut self) {
+        (self.agent_permit, self.tenant_permit) = (None, None);
+    }
+
     /// Frees the capacity that other agents share. The call keeps its place among those of its own agent.
     pub(super) fn park(&mut self) {
         self.tenant_permit = None;

@@ -1,0 +1,195 @@
+//! Named actions as tools.
+//!
+//! The tool call's ID is the idempotency key, and its record names the action, so a resumed call finds the same one whatever
+//! the manifest says by then. An accepted call holds none of its agent's permits while it waits.
+
+use std::time::Duration;
+
+use bowline_causation::calls::{Call, CallError, CallRequest, CallState, call_id};
+use bowline_causation::{ActionError, Automation};
+use bowline_deliveries::{ToolError, ToolOutcome};
+use bowline_types::{EventId, TenantId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::dispatch::{AGENT_REMOVED, NO_SUCH_TOOL, Withdrawal};
+use super::event_log::LogRequest;
+use super::native::{INTERRUPTIONS_MAX, RETRY_INTERVAL, granted_arguments};
+use super::outcomes::EndedCalls;
+use super::queue::Ticket;
+use super::{PendingToolCall, Tools, not_called};
+use crate::host::instances::first_of;
+use crate::host::{Agent, Registry};
+use crate::model::{Content, Message};
+
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// A wake-up is lost if the outcome is erased before it is read.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// A request to the named actions, which are where the event log is.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CallsRequest {
+    Call(Box<CallRequest>),
+    Get(TenantId, Uuid, Duration),
+    Cancel(TenantId, Uuid, String),
+    Callable(TenantId, String),
+    Ended(TenantId, Option<u64>),
+}
+
+impl CallsRequest {
+    pub(crate) async fn execute(self, automation: &Automation) -> Result<Value, CallError> {
+        let calls = automation
+            .calls()
+            .ok_or_else(|| CallError::NotFound("this build has no named actions".to_owned()))?;
+        Ok(match self {
+            Self::Call(request) => json!(calls.call(*request).await?),
+            Self::Get(tenant_id, id, wait) => json!(calls.get(tenant_id, id, wait).await?),
+            Self::Cancel(tenant_id, id, reason) => json!(calls.cancel(tenant_id, id, &reason).await?),
+            Self::Ended(tenant_id, after) => {
+                json!(EndedCalls::read(automation.journal(), tenant_id, after).await?)
+            }
+            Self::Callable(tenant_id, caller) => json!(calls.callable(tenant_id, &caller).await?),
+        })
+    }
+}
+
+/// An agent's identity in `callers`. Replicas share that of their first instance.
+pub(crate) fn caller_of(registry: &Registry, agent: &Agent) -> String {
+    format!("agent:{}", first_of(registry, agent).as_ref().unwrap_or(agent.name()))
+}
+
+/// The arguments and the action in the record of a named action's call.
+pub(crate) fn recorded_call(cause: &Message) -> Option<(Content, String)> {
+    serde_json::from_str(cause.content.as_str()).ok()
+}
+
+impl Tools {
+    pub(crate) async fn query_calls<T: DeserializeOwned>(
+        &self,
+        request: CallsRequest,
+    ) -> Result<T, CallError> {
+        match Box::pin(self.query_log(LogRequest::Calls(request))).await {
+            Err(ActionError::Pending(_)) => {
+                Err(CallError::Interrupted("the event log is unavailable".to_owned()))
+            }
+            response => response?,
+        }
+    }
+
+    /// `None` if the call is left for the next start or owner.
+    pub(super) async fn call_named(
+        &self,
+        ticket: &mut Ticket,
+        asked: &PendingToolCall,
+        (action, arguments): (&str, &Content),
+    ) -> Option<Result<Box<RawValue>, ToolError>> {
+        let (agent, mut interruptions) = (&asked.agent, 0);
+        let (tenant_id, caller) = (agent.tenant_id(), caller_of(&self.0.registry, agent));
+        let id = call_id(tenant_id, action, &caller, &asked.id);
+        let mut accepted = loop {
+            if matches!(self.may_call(ticket, agent).await, Err(Withdrawal::Interrupted)) {
+                return None;
+            }
+            let result = match self.query_calls(CallsRequest::Get(tenant_id, id, Duration::ZERO)).await {
+                Err(CallError::NotFound(_)) => {
+                    Box::pin(self.submit(asked, (id, &caller), (action, arguments))).await
+                }
+                found => found,
+            };
+            let (outcome, problem) = match result {
+                Ok(call) => break call,
+                Err(CallError::Interrupted(_)) if interruptions < INTERRUPTIONS_MAX => {
+                    interruptions += 1;
+                    ticket.park();
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
+                Err(CallError::Interrupted(problem) | CallError::KeyReused(problem)) => {
+                    self.report_to_operator(
+                        asked,
+                        &format!("the outcome of call {id} is unknown: {problem}"),
+                    );
+                    (ToolOutcome::Unknown, problem)
+                }
+                Err(CallError::Quota(problem)) => (ToolOutcome::Unreachable, problem),
+                Err(CallError::NotFound(problem) | CallError::Forbidden(problem)) => {
+                    (ToolOutcome::NotCalled, problem)
+                }
+                Err(error @ CallError::Invalid { .. }) => (ToolOutcome::Failed, error.to_string()),
+            };
+            return Some(Err(ToolError::new(outcome, problem)));
+        };
+        ticket.release();
+        let (ended, mut interval) = (self.watch(tenant_id, id), Duration::ZERO);
+        while accepted.state.is_open() {
+            let poll = async {
+                // A success is appended before the call's state changes, so a wake-up restarts the backoff.
+                interval = match tokio::time::timeout(interval, ended.notified()).await {
+                    Ok(()) => POLL_INTERVAL_MIN,
+                    Err(_) => (interval * 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX),
+                };
+                self.query_calls(CallsRequest::Get(tenant_id, id, Duration::ZERO)).await
+            };
+            let polled = tokio::select! {
+                biased;
+                () = agent.removed.cancelled() => {
+                    let cancelled = self.query_calls(CallsRequest::Cancel(tenant_id, id, AGENT_REMOVED.to_owned())).await;
+                    return Some(result_of(cancelled.unwrap_or(accepted)));
+                }
+                () = agent.retired.cancelled() => return None,
+                polled = poll => polled,
+            };
+            match polled {
+                Ok(call) => accepted = call,
+                Err(CallError::Interrupted(_)) => interval = RETRY_INTERVAL,
+                Err(error) => return Some(Err(ToolError::new(ToolOutcome::Unknown, error.to_string()))),
+            }
+        }
+        Some(result_of(accepted))
+    }
+
+    async fn submit(
+        &self,
+        asked: &PendingToolCall,
+        (id, caller): (Uuid, &str),
+        (action, arguments): (&str, &Content),
+    ) -> Result<Call, CallError> {
+        if asked.agent.removed.is_cancelled() {
+            return Err(CallError::Forbidden(AGENT_REMOVED.to_owned()));
+        }
+        let manifest = asked.agent.manifest();
+        let grant = manifest.actions.get(&asked.tool).filter(|grant| grant.named.as_deref() == Some(action));
+        let grant = grant.ok_or_else(|| CallError::Forbidden(NO_SUCH_TOOL.to_owned()))?;
+        let arguments = granted_arguments(grant, arguments)
+            .map_err(|problem| CallError::invalid("arguments", problem))?;
+        let provenance = self.trace(asked, EventId::new(id)).await.map_err(|error| match error {
+            ActionError::Rejected(problem) | ActionError::Loop(problem) => CallError::Forbidden(problem),
+            other => other.into(),
+        })?;
+        let (action, caller, key) = (action.to_owned(), caller.to_owned(), asked.id.clone());
+        let request =
+            CallRequest { tenant_id: asked.agent.tenant_id(), action, caller, key, arguments, provenance };
+        self.query_calls(CallsRequest::Call(Box::new(request))).await
+    }
+}
+
+fn result_of(call: Call) -> Result<Box<RawValue>, ToolError> {
+    let reason = call.error.map(|error| format!(": {}", error.message)).unwrap_or_default();
+    let problem = format!("call {} is {}{reason}", call.id, call.state.as_str());
+    let error = match call.state {
+        CallState::Succeeded => {
+            return to_raw_value(&call.result)
+                .map_err(|error| ToolError::new(ToolOutcome::Unknown, error.to_string()));
+        }
+        CallState::Rejected | CallState::Cancelled => not_called(&problem),
+        CallState::Failed => ToolError::new(ToolOutcome::Failed, problem),
+        CallState::Unknown | CallState::AwaitingApproval | CallState::Waiting | CallState::Running => {
+            ToolError::new(ToolOutcome::Unknown, problem)
+        }
+    };
+    Err(ToolError { status: call.http_status, ..error })
+}
