@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::accounts::Accounts;
+use crate::bridge::BridgeWork;
 use crate::chapters::ChainChapters;
 use crate::checks::CHECKS;
 use crate::config::Config;
@@ -186,6 +187,9 @@ impl Part for ChainPart {
         }
         crate::trigger_gate::register(&self.config, automation);
         if !dependencies.runs_here {
+            if self.config.bridge.enable_bridge {
+                automation.register_remote_work(NAME);
+            }
             return Ok(without(ChainRoutes::Elsewhere));
         }
         let seed = match &self.config.private_key {
@@ -203,6 +207,10 @@ impl Part for ChainPart {
         tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
         let accounts = Arc::new(Accounts::new(chain.clone(), automation.journal().clone(), block_seed));
         automation.register(ActionKind::CallContract, Arc::clone(&accounts) as _);
+        automation.register_work(
+            NAME,
+            Arc::new(BridgeWork { chain: chain.clone(), journal: automation.journal().clone() }),
+        );
         let (settler, automation) = (Arc::clone(&accounts), automation.clone());
         let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
         Ok(Built {

@@ -9,7 +9,7 @@ mod explain;
 mod export;
 mod head;
 mod holds;
-mod story;
+pub(crate) mod story;
 pub(crate) mod tail;
 
 use clap::Subcommand;

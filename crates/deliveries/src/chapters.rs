@@ -4,10 +4,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bowline_causation::calls::ACTION_INITIATOR;
+use bowline_causation::work::{Work, WorkMark, WorkState};
 use bowline_causation::{DeliveryIndex, DeliveryStatus};
 use bowline_line::explain::{Chapter, ChapterSource, Subject};
-use bowline_store::{LineStore, StoreError};
-use bowline_types::{EventId, StreamId, TenantId};
+use bowline_store::{Engine, LineStore, StoreError};
+use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
 use crate::tables::{self, AttemptRecord, AttemptStatus, JobFilter, JobRecord, JobState, JobStore};
@@ -22,12 +24,13 @@ const JOBS_WITH_ATTEMPTS_MAX: usize = 20;
 #[derive(Debug)]
 pub struct DeliveryChapters {
     jobs: Arc<dyn JobStore>,
+    engine: Engine,
 }
 
 impl DeliveryChapters {
     /// Those of the jobs in `store`.
     pub fn new(store: &Arc<dyn LineStore>) -> Self {
-        Self { jobs: tables::open(&store.engine()) }
+        Self { jobs: tables::open(&store.engine()), engine: store.engine() }
     }
 }
 
@@ -48,7 +51,7 @@ impl ChapterSource for DeliveryChapters {
                 let attempts = self.jobs.attempts(job.job_id).await?;
                 chapters.extend(attempts.iter().map(attempted));
             }
-            chapters.push(delivered(job));
+            chapters.extend((!is_of_call(job)).then(|| delivered(job)));
         }
         Ok(chapters)
     }
@@ -76,6 +79,7 @@ impl DeliveryIndex for DeliveryChapters {
         let filter =
             JobFilter { tenant_id, event_id, limit: JOBS_MAX, without_events: true, ..JobFilter::default() };
         let status = |record: JobRecord| DeliveryStatus {
+            is_of_call: is_of_call(&record),
             id: record.job.job_id,
             stream: record.job.stream,
             action_type: record.job.action_type,
@@ -83,6 +87,76 @@ impl DeliveryIndex for DeliveryChapters {
             error: record.last_error.filter(|_| record.state != JobState::Succeeded),
         };
         Ok(self.jobs.jobs(filter).await?.into_iter().rev().map(status).collect())
+    }
+
+    async fn work_of(&self, tenant_id: TenantId, event_id: EventId) -> Result<Vec<Work>, StoreError> {
+        let (tenant_id, event_id) = (Some(tenant_id), Some(event_id));
+        let filter =
+            JobFilter { tenant_id, event_id, limit: JOBS_MAX, without_events: true, ..JobFilter::default() };
+        Ok(self.jobs.jobs(filter).await?.into_iter().map(as_work).collect())
+    }
+
+    async fn work(
+        &self,
+        tenant_id: Option<TenantId>,
+        has_failed: bool,
+        before: Option<WorkMark>,
+        limit: usize,
+    ) -> Result<Vec<Work>, StoreError> {
+        let states: &[JobState] = if has_failed {
+            &[JobState::Dead]
+        } else {
+            &[JobState::Parked, JobState::Waiting, JobState::Running]
+        };
+        let mut work = Vec::new();
+        for state in states {
+            let filter = JobFilter {
+                tenant_id,
+                state: Some(*state),
+                before,
+                limit,
+                without_events: true,
+                ..JobFilter::default()
+            };
+            work.extend(self.jobs.jobs(filter).await?.into_iter().map(as_work));
+        }
+        Ok(work)
+    }
+
+    async fn skip(&self, job_id: Uuid, now: Timestamp) -> Result<bool, StoreError> {
+        tables::control::skip(&self.engine, job_id, now).await
+    }
+}
+
+/// The state of a named action's call is not that of its job.
+fn is_of_call(record: &JobRecord) -> bool {
+    record.owner.kind.to_string() == ACTION_INITIATOR
+}
+
+fn as_work(record: JobRecord) -> Work {
+    let id = record.job_id;
+    let state = match record.state {
+        _ if is_of_call(&record) => WorkState::Settled,
+        JobState::Succeeded | JobState::Cancelled => WorkState::Settled,
+        JobState::Waiting | JobState::Running | JobState::Parked => WorkState::Running,
+        JobState::Dead => WorkState::Failed {
+            message: format!(
+                "{}: {}",
+                record.action_type,
+                record.last_error.as_deref().unwrap_or("no reason was recorded")
+            ),
+            fix: format!("bowline deliveries retry {id}"),
+        },
+    };
+    let (tenant_id, event) = (Some(record.tenant_id), Some((record.stream, record.event_id)));
+    Work {
+        kind: "delivery",
+        id: id.to_string(),
+        mark: (record.created_at, id),
+        tenant_id,
+        event,
+        call_id: None,
+        state,
     }
 }
 

@@ -8,11 +8,18 @@
 extern crate bowline_route_macros as utoipa;
 
 mod append_event;
+mod control;
+mod letters;
+mod list;
 mod part;
 mod prove;
 mod restores;
 mod routes;
+mod status;
 mod story;
 
+pub use control::{CancelledStory, RetriedStory};
+pub use list::{StoryList, StorySummary};
 pub use part::StoriesPart;
 pub use routes::{StoryDelivery, StoryStep, StoryView};
+pub use status::{StoryProblem, StoryStatus};

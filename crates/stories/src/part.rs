@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use axum::Router;
+use axum::{Extension, Router};
 use bowline_causation::{ActionKind, Automation, names};
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, Dependencies, Part, PartError, build_alone};
 use bowline_types::{Limits, StoreId};
 
 use crate::append_event::AppendEvent;
+use crate::control::Waiters;
+use crate::letters::LineLetters;
 use crate::routes::routes;
 
 const NAME: &str = "stories";
@@ -50,7 +52,18 @@ impl Part for StoriesPart {
         let handler =
             AppendEvent { journal: automation.journal().clone(), payload_bytes_max: self.payload_bytes_max };
         automation.register(ActionKind::AppendEvent, Arc::new(handler));
-        Ok(Built { routes: Some(Router::from(routes()).with_state(automation.clone())), ..Built::default() })
+        automation
+            .register_work("line", Arc::new(LineLetters(Arc::clone(&automation.journal().line().store))));
+        let waiters = Waiters::new();
+        Ok(Built {
+            routes: Some(
+                Router::from(routes()).route_layer(Extension(waiters.clone())).with_state(automation.clone()),
+            ),
+            start: Box::new(move |tasks| {
+                waiters.shutdown.get_or_init(|| tasks.followers.shutdown().clone());
+            }),
+            ..Built::default()
+        })
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bowline_causation::{names, restores};
+use bowline_causation::{Link, names, restores};
 use bowline_http::ApiError;
 use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
 use bowline_store::{CommitmentOrigin, StoredEvent};
@@ -39,6 +39,12 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
     let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
+    // An older verifier would reject a join, and would not compare a call with its approval.
+    let needs_format_3 = stored.iter().any(|StoredEvent { envelope, .. }| {
+        envelope.stream.store_id == names::JOURNAL_STORE
+            && (envelope.event_type == Link::JOIN_EVENT
+                || envelope.event_type.starts_with(names::ACTION_PREFIX))
+    });
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,
         subject: story.subject,
@@ -93,7 +99,7 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }
-    if !manifest.restores.is_empty() {
+    if needs_format_3 || !manifest.restores.is_empty() {
         format = RESTORE_FORMAT;
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;

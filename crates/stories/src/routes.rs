@@ -2,26 +2,50 @@
 //!
 //! A story spans stores, so it needs a credential for the whole organization.
 
-use axum::Json;
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use bowline_causation::{Automation, DeliveryStatus};
-use bowline_http::{AnswerRoom, ApiError, Member, NoMembers, PathParams, Routes, routes};
+use bowline_http::{Access, AnswerRoom, ApiError, Member, NoMembers, Params, PathParams, Routes, routes};
 use bowline_store::Permission;
 use bowline_types::{EventId, StoreId, TenantId, Timestamp};
 use bowline_verify::bundle::Narrator;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use crate::restores;
+use crate::control::{self, Waiters};
+use crate::status::{ProgressReader, StoryProblem, StoryStatus};
 use crate::story::{PAYLOAD_BYTES_MAX, Story};
+use crate::{list, restores};
+
+const WAIT_SECS_MAX: u64 = 25;
+/// The part of a request's time limit that a wait leaves for the response.
+const RESPONSE_SECS: u64 = 2;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct StoryQuery {
+    /// Seconds to wait while the story is running or awaiting approval. More than 25 counts as 25.
+    wait: Option<u64>,
+}
 
 /// An event with its causes and effects.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Story)]
 #[non_exhaustive]
 pub struct StoryView {
+    /// The ID of the first event. Earlier releases omit it.
+    #[schema(value_type = String, format = "uuid", required = false)]
+    pub id: Option<EventId>,
+    /// The status of the whole story, including other branches. Earlier releases omit it.
+    #[schema(value_type = StoryStatus, required = false)]
+    pub status: Option<StoryStatus>,
+    /// Up to 20 problems of the whole story.
+    #[serde(default)]
+    pub problems: Vec<StoryProblem>,
     /// The organization.
     #[schema(value_type = String, format = "uuid")]
     pub tenant_id: TenantId,
@@ -83,12 +107,18 @@ pub struct StoryDelivery {
 }
 
 pub(crate) fn routes() -> Routes<Automation> {
-    Routes::default().with(routes!(get)).with(routes!(bundle)).with(routes!(restores::list))
+    Routes::default()
+        .with(routes!(list::list))
+        .with(routes!(get))
+        .with(routes!(control::cancel))
+        .with(routes!(control::retry))
+        .with(routes!(bundle))
+        .with(routes!(restores::list))
 }
 
-/// Retrieve the causes and effects of an event, delivery, approval, message or transaction.
+/// Retrieve the causes and effects of an event, call, delivery, approval, message or transaction.
 #[utoipa::path(get, path = "/api/v1/stories/{id}", operation_id = "get_story", tag = "stories",
-    params(("id" = String, Path, description = "The ID of any step, or a transaction hash")), responses(
+    params(("id" = String, Path, description = "The ID of any step, or a transaction hash"), StoryQuery), responses(
     (status = 200, description = "The story", body = StoryView),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 async fn get(
@@ -96,11 +126,24 @@ async fn get(
     member: Member,
     room: AnswerRoom,
     PathParams(id): PathParams<String>,
+    Params(StoryQuery { wait }): Params<StoryQuery>,
+    Extension(waiters): Extension<Waiters>,
+    access: Access,
 ) -> Result<Json<StoryView>, ApiError> {
     let viewer = member.any(Permission::Read)?;
+    if let Some(secs @ 1..) = wait {
+        let secs =
+            secs.min(WAIT_SECS_MAX).min(access.limits().request_secs_max.saturating_sub(RESPONSE_SECS));
+        Box::pin(waiters.wait(&automation, (viewer, &id), &room, Duration::from_secs(secs))).await?;
+    }
     room.reserve(PAYLOAD_BYTES_MAX).await?;
-    let Story { tenant_id, subject, steps: events, is_complete } =
-        Box::pin(Story::find(&automation, viewer, &id)).await?;
+    let story = Box::pin(Story::find(&automation, viewer, &id)).await?;
+    let progress = match story.id() == story.subject {
+        true => ProgressReader::new(&automation, Some(story.tenant_id)).read(&story).await?,
+        false => control::read(&automation, viewer, &id).await?.1,
+    };
+    let (id, status, problems) = (Some(story.id()), Some(progress.status()), progress.problems());
+    let Story { tenant_id, subject, steps: events, is_complete } = story;
     let (mut steps, mut narrator) = (Vec::<StoryStep>::new(), Narrator::default());
     for (event, cause) in events {
         let envelope = event.envelope;
@@ -108,7 +151,7 @@ async fn get(
             Some(index) => index.of_event(tenant_id, envelope.event_id).await?,
             None => Vec::new(),
         };
-        let jobs = jobs.into_iter().filter(|job| job.stream == envelope.stream);
+        let jobs = jobs.into_iter().filter(|job| !job.is_of_call && job.stream == envelope.stream);
         let deliveries = jobs.map(|DeliveryStatus { id, action_type, state, error, .. }| StoryDelivery {
             id,
             action_type,
@@ -129,7 +172,7 @@ async fn get(
             deliveries: deliveries.collect(),
         });
     }
-    Ok(Json(StoryView { tenant_id, subject, is_complete, steps }))
+    Ok(Json(StoryView { id, status, problems, tenant_id, subject, is_complete, steps }))
 }
 
 /// Create a story's proof bundle. With write permission, uncommitted events are committed first.

@@ -3,9 +3,9 @@
 //! A story belongs to one organization and contains only its events and public ones. Other effects of the subject's causes
 //! are not part of it.
 
-use bowline_causation::{Automation, EventRef, Journal, Link, names};
+use bowline_causation::{Automation, EventRef, Journal, Link, call, names};
 use bowline_http::ApiError;
-use bowline_store::StoredEvent;
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{Code, EventId, StreamId, TenantId, public_tenant};
 use bowline_ves::Hash;
 
@@ -28,21 +28,50 @@ impl Story {
         viewer: Option<TenantId>,
         id: &str,
     ) -> Result<Self, ApiError> {
+        let (tenant_id, subject) = Self::subject(automation, viewer, id).await?;
+        Ok(Self::around(automation.journal(), tenant_id, subject).await?)
+    }
+
+    /// The same with all branches.
+    pub(crate) async fn find_whole(
+        automation: &Automation,
+        viewer: Option<TenantId>,
+        id: &str,
+    ) -> Result<Self, ApiError> {
+        let (tenant_id, step) = Self::subject(automation, viewer, id).await?;
+        Ok(Self::whole(automation.journal(), tenant_id, step).await?)
+    }
+
+    /// The story of a step's first cause.
+    pub(crate) async fn whole(
+        journal: &Journal,
+        tenant_id: TenantId,
+        step: StoredEvent,
+    ) -> Result<Self, StoreError> {
+        let first = journal.path_to(tenant_id, step).await?.swap_remove(0);
+        Box::pin(Self::around(journal, tenant_id, first)).await
+    }
+
+    async fn subject(
+        automation: &Automation,
+        viewer: Option<TenantId>,
+        id: &str,
+    ) -> Result<(TenantId, StoredEvent), ApiError> {
         let journal = automation.journal();
         if let Some((tenant_id, stream, event_id)) = resolve(automation, viewer, id).await?
             && let Some(subject) = journal.line().store.event(stream, event_id).await?
         {
             let tenant_id = match (viewer, Link::of(&subject.envelope)) {
-                (None, Some(Link::Transaction(hash))) => sender_of(journal, hash).await?.unwrap_or(tenant_id),
+                (None, Some(Link::Transaction(hash))) => journal.sender_of(hash).await?.unwrap_or(tenant_id),
                 _ => tenant_id,
             };
-            return Self::around(journal, tenant_id, subject).await;
+            return Ok((tenant_id, subject));
         }
         let message = "no event, delivery, approval, message or transaction of this organization has that ID";
         Err(ApiError::new(Code::EventNotFound, message))
     }
 
-    async fn around(journal: &Journal, tenant_id: TenantId, event: StoredEvent) -> Result<Self, ApiError> {
+    async fn around(journal: &Journal, tenant_id: TenantId, event: StoredEvent) -> Result<Self, StoreError> {
         let subject = event.envelope.event_id;
         let path = journal.path_to(tenant_id, event).await?.into_iter().enumerate();
         let mut steps: Vec<_> = path.map(|(position, event)| (event, position.checked_sub(1))).collect();
@@ -57,7 +86,16 @@ impl Story {
         }
         while let Some((event, cause)) = unvisited.pop() {
             if is_complete {
-                for effect in journal.effects(tenant_id, &event, STEPS_MAX).await?.into_iter().rev() {
+                let mut effects = journal.effects(tenant_id, &event, STEPS_MAX).await?;
+                effects.extend(journal.joined(tenant_id, &event, STEPS_MAX).await?);
+                // The client's event was rejected, or is about to be appended.
+                if effects.is_empty()
+                    && event.envelope.event_id != subject
+                    && Link::joined_event(&event.envelope).is_some()
+                {
+                    continue;
+                }
+                for effect in effects.into_iter().rev() {
                     bytes += effect.envelope.payload.text().len();
                     is_complete &=
                         bytes <= PAYLOAD_BYTES_MAX && steps.len() + unvisited.len() + 1 < STEPS_MAX;
@@ -70,18 +108,28 @@ impl Story {
         Ok(Self { is_complete: is_complete && story.orphan().is_none(), ..story })
     }
 
+    pub(crate) fn first(&self) -> &StoredEvent {
+        &self.steps[0].0
+    }
+
+    pub(crate) fn id(&self) -> EventId {
+        self.first().envelope.event_id
+    }
+
+    /// Unlike the ID, it is unique across organizations and stores.
+    pub(crate) fn key(&self) -> (TenantId, Hash) {
+        (self.tenant_id, self.first().signing_hash)
+    }
+
+    pub(crate) fn events(&self) -> impl Iterator<Item = &StoredEvent> {
+        self.steps.iter().map(|(event, _)| event)
+    }
+
     /// The first step, if it names a cause that this node does not have.
     pub(crate) fn orphan(&self) -> Option<&StoredEvent> {
         let (first, _) = self.steps.first()?;
         matches!(Link::of(&first.envelope), Some(Link::Event(_))).then_some(first)
     }
-}
-
-/// The organization whose account signed a transaction.
-async fn sender_of(journal: &Journal, transaction: Hash) -> Result<Option<TenantId>, ApiError> {
-    let pointer_id = Journal::pointer_id(&transaction.to_string());
-    let streams = journal.line().store.streams_of_event(pointer_id).await?;
-    Ok(streams.iter().find(|stream| stream.store_id == names::JOURNAL_STORE).map(|stream| stream.tenant_id))
 }
 
 async fn resolve(
@@ -91,7 +139,7 @@ async fn resolve(
 ) -> Result<Option<(TenantId, StreamId, EventId)>, ApiError> {
     let journal = automation.journal();
     if let Ok(transaction) = Hash::parse_hex(id) {
-        let Some(tenant_id) = viewer.or(sender_of(journal, transaction).await?) else { return Ok(None) };
+        let Some(tenant_id) = viewer.or(journal.sender_of(transaction).await?) else { return Ok(None) };
         let event = journal.of_transaction(tenant_id, transaction).await?;
         return Ok(event.map(|event| (tenant_id, event.envelope.stream, event.envelope.event_id)));
     }
@@ -100,6 +148,13 @@ async fn resolve(
         None => id.parse().map_err(|_| ApiError::field("id", "must be a UUID or a transaction hash"))?,
     };
     let is_visible = |tenant_id: TenantId| viewer.is_none_or(|viewer| viewer == tenant_id);
+    // A call's ID is also that of its job, and of its native action's event.
+    let request_id = call::request_id(event_id.uuid());
+    for stream in journal.line().store.streams_of_event(request_id).await? {
+        if stream.store_id == names::JOURNAL_STORE && is_visible(stream.tenant_id) {
+            return Ok(Some((stream.tenant_id, stream, request_id)));
+        }
+    }
     // The ID of an action's message points to the event that issued it.
     for stream in journal.line().store.streams_of_event(Journal::pointer_id(&event_id.to_string())).await? {
         if stream.store_id == names::JOURNAL_STORE

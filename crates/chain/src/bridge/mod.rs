@@ -24,6 +24,7 @@ mod submitter;
 mod takeover;
 mod term;
 mod upkeep;
+mod work;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,6 +59,7 @@ pub use self::row::{Item, ParseRowError, RowId};
 pub use self::source::{BlockSource, CommittedBlock};
 pub use self::stats::Stats;
 pub use self::store::{AnchoredHeader, StoreError};
+pub(crate) use self::work::BridgeWork;
 
 /// Most dead letters in one page.
 pub const LETTERS_MAX: usize = 1_000;

@@ -18,7 +18,7 @@ use crate::terminal::output;
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The event's number in the stream, its id, or at least the first 8 digits of its id; or an agent's name, the
-    /// id of a delivery, approval or message, or a transaction hash
+    /// id of a call, delivery, approval or message, or a transaction hash
     #[arg(value_name = "EVENT", value_parser = Explained::parse)]
     event: Explained,
     #[command(flatten)]

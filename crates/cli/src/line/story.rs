@@ -24,7 +24,7 @@ use crate::terminal::response;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  bowline prove ID --out story.json\n  bowline verify bundle story.json")]
 pub(crate) struct ProveOptions {
-    /// The ID of an event, delivery, approval or message, an event's number, or a transaction hash
+    /// The ID of an event, call, delivery, approval or message, an event's number, or a transaction hash
     id: String,
     /// The file to write [default: standard output]
     #[arg(long, value_name = "FILE")]
@@ -116,7 +116,7 @@ async fn trace(context: &Context, tenant: Option<TenantId>, id: &str) -> Result<
 }
 
 /// Prints the steps as a tree that is indented only where it branches.
-pub(super) async fn print(context: &Context, story: &StoryView) -> Outcome {
+pub(crate) async fn print(context: &Context, story: &StoryView) -> Outcome {
     if context.is_json() {
         return output::line(&json!({ "story": story }).to_string()).map(|()| Exit::Done);
     }
@@ -171,6 +171,6 @@ fn is_inapplicable(failure: &Failure) -> bool {
     codes.iter().any(|code| failure.code.as_deref() == Some(code.as_str()))
 }
 
-fn within(tenant: Option<TenantId>, call: Call) -> Call {
+pub(crate) fn within(tenant: Option<TenantId>, call: Call) -> Call {
     tenant.into_iter().fold(call, |call, tenant| call.header("x-organization-id", tenant))
 }

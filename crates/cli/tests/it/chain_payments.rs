@@ -12,6 +12,7 @@ use bowline_chain::{Account, Action, SignedTransaction, Transaction};
 use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 
+use crate::agents_node::Team;
 use crate::chain_node::{
     CHAIN, account_of, assert_root, begun, call, head, receipt, settings, settings_of_several, status,
     submission,
@@ -25,7 +26,7 @@ const PAYER: &str = "acc://payer.acme";
 /// The number of the bridge's key, which also owns the contract.
 const KEY: u8 = 9;
 
-/// Pays the amount in its input.
+/// Pays the amount in its input, or 1.
 const CONTRACT: &str = r#"(module
     (import "env" "l0_send_tokens" (func $send (param i32 i32 i32 i32 i64)))
     (import "accumen" "accuwasm_tx_data" (func $input (param i32 i32) (result i32)))
@@ -33,6 +34,7 @@ const CONTRACT: &str = r#"(module
     (data (i32.const 32) "acc://accumen.acme/tokens")
     (data (i32.const 64) "acc://bob.acme/tokens")
     (data (i32.const 128) "PADDING")
+    (func (export "tip") (call $send (i32.const 32) (i32.const 25) (i32.const 64) (i32.const 21) (i64.const 1)))
     (func (export "pay")
         (drop (call $input (i32.const 0) (i32.const 8)))
         (call $send (i32.const 32) (i32.const 25) (i32.const 64) (i32.const 21) (i64.load (i32.const 0)))))"#;
@@ -101,6 +103,36 @@ pub(crate) async fn a_resend_after_a_forced_promotion_is_paid_once(site: Arc<Tes
     until(async || status(&second.api()).await["is_leading"] == true).await;
     Person::with_key(&site, &second, ADMIN_KEY).asks("chain promote --force --yes").await;
     network.assert_resend_pays_nothing(&second, height).await;
+}
+
+pub(crate) async fn a_rejected_bridge_write_is_a_problem_of_its_story(site: Arc<TestSite>) {
+    let network = Network::start().await;
+    let mut chain = network.settings();
+    chain["bridge"]["anchor_every_blocks"] = 1_000_000.into();
+    chain["bridge"]["write_metadata"] = false.into();
+    let node = begun(&site.node("data").config(&settings(&chain))).await;
+    deploy(&node).await;
+    execute(&node, 2, pay(2)).await;
+    network.until_paid(2).await;
+    network.0.fail(Fault::of(FaultKind::Reject, "submit", 1));
+    let (api, outsider) = (Team::on(&node).api, Team::on(&node).api);
+    let action = json!({ "action_type": "call_contract", "config": { "contract": PAYER, "entry": "tip" }, "callers": ["client:*"] });
+    let defined = api.ask("PUT", "/api/v1/actions/tip", action.to_string()).await;
+    assert!(defined.status < 300, "{}", defined.text);
+    let call = api
+        .post("/api/v1/actions/tip/calls?wait=20", r#"{"arguments":{},"idempotency_key":"a"}"#)
+        .await
+        .body();
+    assert_eq!(call["data"]["state"], "succeeded", "{call}");
+    let path = "/api/v1/stories?status=needs_attention";
+    until(async || api.get(path).await.json()["data"][0]["id"] == call["data"]["story_id"]).await;
+    assert_eq!(outsider.get(path).await.json()["data"], json!([]));
+    let fix = api.get(path).await.json()["data"][0]["problems"][0]["fix"].take();
+    Person::with_key(&site, &node, ADMIN_KEY)
+        .asks(fix.as_str().unwrap().trim_start_matches("bowline "))
+        .await;
+    assert_eq!(network.until_paid(1).await, [2, 1]);
+    until(async || api.get(path).await.json()["data"] == json!([])).await;
 }
 
 pub(crate) async fn explain_shows_a_payment_that_has_not_been_sent(site: Arc<TestSite>) {

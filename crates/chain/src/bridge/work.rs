@@ -1,0 +1,67 @@
+//! The bridge's dead letters as problems of stories.
+//!
+//! A write belongs to the organization whose account signed its transaction. Any other write belongs to the node.
+
+use async_trait::async_trait;
+use bowline_causation::work::{Work, WorkSource, WorkState};
+use bowline_causation::{Journal, names};
+use bowline_store::StoreError;
+use bowline_types::{TenantId, Timestamp};
+use bowline_ves::Envelope;
+use uuid::Uuid;
+
+use super::{CommittedBlock, Item, LETTERS_MAX, Letter};
+use crate::service::Chain;
+
+pub(crate) struct BridgeWork {
+    pub(crate) chain: Chain,
+    pub(crate) journal: Journal,
+}
+
+#[async_trait]
+impl WorkSource for BridgeWork {
+    fn concerns(&self, step: &Envelope) -> bool {
+        step.stream.store_id == names::JOURNAL_STORE && step.event_type == names::CONTRACT_CALLED
+    }
+
+    async fn work(&self, tenant_id: Option<TenantId>) -> Result<Vec<Work>, StoreError> {
+        let Some(on) = &self.chain.bridge.on else { return Ok(Vec::new()) };
+        let letters = self.chain.bridge.letters(None, LETTERS_MAX).await;
+        let letters = letters.map_err(|error| StoreError::Internal(error.to_string()))?;
+        let (mut work, mut height, mut block) = (Vec::new(), None, None);
+        for letter in letters {
+            if height.replace(letter.id.height) != Some(letter.id.height) {
+                block = on.submitter.source.block(letter.id.height).await.map_err(StoreError::Internal)?;
+            }
+            work.push(self.describe(letter, block.as_ref()).await?);
+        }
+        work.retain(|one| tenant_id.is_none() || one.tenant_id == tenant_id);
+        Ok(work)
+    }
+}
+
+impl BridgeWork {
+    async fn describe(&self, letter: Letter, block: Option<&CommittedBlock>) -> Result<Work, StoreError> {
+        let (id, mut step) = (letter.id.to_string(), None);
+        if let Item::Operation { transaction, .. } = letter.id.item
+            && let Some(receipt) = block.and_then(|block| block.receipts.get(transaction as usize))
+            && let Some(sender) = self.journal.sender_of(receipt.id.0).await?
+        {
+            step = self.journal.of_transaction(sender, receipt.id.0).await?;
+        }
+        let event = step.map(|step| (step.envelope.stream, step.envelope.event_id));
+        let time_ns = block.map_or(0, |block| block.block.header.header.time_ns);
+        Ok(Work {
+            kind: "bridge_write",
+            mark: (Timestamp::from_micros(time_ns / 1_000), Uuid::new_v5(&Uuid::nil(), id.as_bytes())),
+            tenant_id: event.map(|(stream, _)| stream.tenant_id),
+            event,
+            call_id: None,
+            state: WorkState::Failed {
+                message: format!("{}: {}", letter.account, letter.problem),
+                fix: format!("bowline chain retry {id}"),
+            },
+            id,
+        })
+    }
+}

@@ -1,0 +1,391 @@
+//! The status, list, cancellation and retry of stories; joined events; named actions of hosted agents and over MCP.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bowline_ves::Draft;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::agents_node::Team;
+use crate::author::Author;
+use crate::client::{Answer, Api};
+use crate::node::{Ended, Node, bowline_in};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, until};
+
+on_both! {
+    story_control {
+        failed_work_is_listed_with_its_fix,
+        joined_events_are_proven_and_survive_the_erasure_of_their_cause,
+        cancelling_ends_approvals_and_blocks_actions_and_tools,
+        agents_wait_for_approvals_across_a_crash,
+        mcp_offers_actions_without_agents,
+    }
+    chain_payments { a_rejected_bridge_write_is_a_problem_of_its_story, }
+}
+
+struct Organization {
+    site: Arc<TestSite>,
+    node: Node,
+    author: Author,
+    receiver: Receiver,
+    key: String,
+}
+
+impl Organization {
+    /// It has the workflow `Review`, and the action `refund`, which needs approval above 100.
+    async fn open(site: &Arc<TestSite>, has_agents: bool) -> Self {
+        let settings = json!({
+            "approvals": { "enabled": true }, "agents": { "enabled": has_agents, "tools_allow": ["127.0.0.1"] },
+            "triggers": { "delivery": { "allow": ["127.0.0.1"], "poll_ms": 100 } },
+        });
+        let node = site.node("data").config(&settings.to_string()).start().await;
+        let author = Author::known_to(&node.api()).await;
+        let team = Team { api: node.api().and("x-organization-id", &author.stream.tenant_id.to_string()) };
+        let key = team.administrator().await.key().to_owned();
+        let org = Self { site: Arc::clone(site), node, author, receiver: Receiver::start().await, key };
+        let end = |id: u8, name: &str| json!({ "id": id, "name": name, "isTerminal": true, "outcome": name });
+        let step = |to: u8| json!({ "fromState": 0, "toState": to, "name": format!("To {to}"), "requiredRoles": ["APPROVER"] });
+        let states = json!([{ "id": 0, "name": "Review", "isInitial": true }, end(10, "approved"), end(11, "rejected")]);
+        let refund = json!({
+            "name": "refund", "action_type": "rest", "config": { "url": org.receiver.url("/refunds") },
+            "input_schema": { "type": "object", "properties": { "amount": { "type": "number" } }, "additionalProperties": false },
+            "approval": { "workflow": "Review", "when": { "field": "amount", "op": "gt", "value": 100 } },
+            "callers": ["client:*", "agent:clerk"],
+        });
+        let person = json!({ "login": "reviewer", "password": "test-only-password", "name": "Reviewer", "roles": ["APPROVER"] });
+        org.post("/approvals/api/v1/users", person).await;
+        let workflow = json!({ "name": "Review", "states": states, "transitions": [step(10), step(11)] });
+        site.write("setup.json", json!({ "workflows": [workflow], "actions": [refund] }).to_string());
+        org.run("apply -f setup.json").await.must(0);
+        org
+    }
+
+    fn api(&self) -> Api {
+        self.node.api().with_key(&self.key)
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Value {
+        let response = self.api().post(path, body.to_string()).await;
+        assert!(response.status < 300, "{path}: {}", response.text);
+        response.body()
+    }
+
+    async fn run(&self, command: &str) -> Ended {
+        let environment = [("BOWLINE_URL", self.node.address()), ("BOWLINE_API_KEY", &self.key)];
+        bowline_in(&self.site.path(""), &environment, &Vec::from_iter(command.split(' ')), "").await
+    }
+
+    async fn on(&self, event_type: &str, action_type: &str, config: Value) {
+        let conditions = json!([{ "condition_type": "event_type_equals", "value": event_type }]);
+        let actions = json!([{ "action_type": action_type, "config": config }]);
+        self.post(
+            "/api/v1/triggers",
+            json!({ "name": event_type, "registry": "line", "conditions": conditions, "actions": actions }),
+        )
+        .await;
+    }
+
+    /// The agent calls the tool that a `task` event names.
+    async fn deploy_clerk(&self) -> Team {
+        let manifest = json!({
+            "actions": { "refund": { "use": "refund" } }, "events": ["task"], "scaling": { "instances": 2 },
+            "tools": { "notify": { "kind": "http", "url": self.receiver.url("/notes") } },
+        });
+        let team = Team { api: self.api() };
+        team.deploy("tool-caller", "clerk", json!({ "manifest": manifest })).await;
+        team
+    }
+
+    async fn ingest(&self, api: &Api, draft: Draft, cause: Option<&str>) -> Answer {
+        let mut body: Value = serde_json::from_str(&self.author.body(&[self.author.sign(draft)])).unwrap();
+        body["causedBy"] = json!(cause);
+        api.post("/api/v1/ves/events/ingest", body.to_string()).await
+    }
+
+    async fn append(&self, event_type: &str, payload: Value, cause: Option<&str>) -> String {
+        let draft = Draft { event_type: event_type.to_owned(), ..self.author.draft(&payload.to_string()) };
+        let id = draft.event_id.to_string();
+        assert_eq!(self.ingest(&self.node.api(), draft, cause).await.json()["eventsAccepted"], 1);
+        id
+    }
+
+    async fn refund(&self, amount: u32, cause: Option<&str>) -> String {
+        let request = json!({ "arguments": { "amount": amount }, "idempotency_key": amount.to_string(), "caused_by": cause });
+        let response = self.post("/api/v1/actions/refund/calls", request).await;
+        text(&response.get("data").unwrap_or(&response)["id"])
+    }
+
+    async fn story(&self, id: &str) -> Value {
+        self.api().get(&format!("/api/v1/stories/{id}")).await.json()
+    }
+
+    async fn settled(&self, id: &str) -> Value {
+        self.story(&format!("{id}?wait=20")).await
+    }
+
+    /// One story per page, so that every cursor is used.
+    async fn list(&self, filter: &str) -> Vec<Value> {
+        let (mut stories, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = self.api().get(&format!("/api/v1/stories?limit=1{filter}{cursor}")).await.json();
+            stories.extend_from_slice(page["data"].as_array().unwrap());
+            let Some(next) = page["next"].as_str() else { return stories };
+            cursor = format!("&cursor={next}");
+        }
+    }
+
+    async fn ids(&self, filter: &str) -> Vec<String> {
+        self.list(filter).await.iter().map(|story| text(&story["id"])).collect()
+    }
+
+    async fn decide(&self, story: &str, decision: Value) {
+        let login = json!({ "login": "reviewer", "password": "test-only-password", "organizationId": self.author.stream.tenant_id });
+        let api = self.node.api().without_key();
+        let session = api.post("/approvals/api/v1/auth/login", login.to_string()).await.json();
+        let request = text(&steps(&self.story(story).await, "approval.started")[0]["entity_id"]);
+        let person = api.with("authorization", &format!("Bearer {}", text(&session["data"]["token"])));
+        person
+            .post(&format!("/approvals/api/v1/workflow-instances/{request}/transition"), decision.to_string())
+            .await
+            .json();
+    }
+
+    async fn key_with(&self, mut members: Value) -> Api {
+        members["tenantId"] = json!(self.author.stream.tenant_id);
+        let path = format!("/api/v1/agents/{}/api-keys", self.author.draft("{}").source_agent_id);
+        self.api().with_key(&text(&self.node.api().post(&path, members.to_string()).await.json()["apiKey"]))
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_else(|| panic!("{value} is not a string")).to_owned()
+}
+
+fn steps<'a>(story: &'a Value, event_type: &str) -> Vec<&'a Value> {
+    story["steps"].as_array().unwrap().iter().filter(|step| step["event_type"] == event_type).collect()
+}
+
+fn task(amount: u32) -> Value {
+    json!({ "tool": "refund", "arguments": { "amount": amount } })
+}
+
+pub(crate) async fn failed_work_is_listed_with_its_fix(site: Arc<TestSite>) {
+    let org = Organization::open(&site, true).await;
+    org.deploy_clerk().await;
+    org.on("order", "rest", json!({ "url": org.receiver.url("/orders"), "max_attempts": 1 })).await;
+    org.receiver.answer(500);
+    let unknown = org.refund(1, None).await;
+    org.run(&format!("stories wait {unknown}")).await.must(1);
+    org.receiver.answer(400);
+    let order = org.append("order", json!({}), None).await;
+    org.append("task", json!({ "tool": "absent" }), None).await;
+    let stranger = Author::of(org.author.stream);
+    stranger.ingest(&org.node.api(), &stranger.events(1)).await;
+    let failed = org.refund(2, Some(&order)).await;
+    let problems = async || -> Vec<Value> {
+        org.list("&status=needs_attention")
+            .await
+            .iter()
+            .flat_map(|story| story["problems"].as_array().unwrap().clone())
+            .collect()
+    };
+    until(async || problems().await.len() == 5).await;
+    let kinds: BTreeSet<_> = problems().await.iter().map(|problem| text(&problem["kind"])).collect();
+    assert_eq!(Vec::from_iter(kinds), ["agent_message", "call", "delivery", "event"]);
+    assert_eq!(org.ids("&status=needs_attention&event_type=order").await, [order.as_str()]);
+    assert_eq!(
+        org.run("stories list --status needs_attention").await.must(0).stdout.matches("fix: bowline").count(),
+        5
+    );
+    let outsider = Team::on(&org.node).administrator().await;
+    for (api, count) in [(org.node.api(), 4), (outsider, 0)] {
+        assert_eq!(
+            api.get("/api/v1/stories?status=needs_attention").await.json()["data"].as_array().unwrap().len(),
+            count
+        );
+    }
+    for query in ["status=done", "cursor=x", "limit=0"] {
+        assert_eq!(org.api().get(&format!("/api/v1/stories?{query}")).await.status, 400);
+    }
+
+    org.receiver.answer(200);
+    stranger.register(&org.node.api()).await;
+    for (id, retried) in [(&order, json!([failed])), (&unknown, json!([]))] {
+        assert_eq!(org.run(&format!("stories retry {id} --output json")).await.json(0)["retried"], retried);
+    }
+    for problem in problems().await {
+        let fix = text(&problem["fix"])
+            .replace("<succeeded|failed>", "succeeded")
+            .replace("delete", "delete --yes");
+        let words = Vec::from_iter(fix.split(' ').skip(1));
+        let environment = [("BOWLINE_URL", org.node.address()), ("BOWLINE_API_KEY", crate::node::ADMIN_KEY)];
+        bowline_in(&site.path(""), &environment, &words, "").await.must(0);
+    }
+    org.run(&format!("stories wait {order}")).await.must(0);
+    assert_eq!(json!(problems().await), json!([]));
+    assert_eq!(org.ids("").await.len(), 3);
+}
+
+pub(crate) async fn joined_events_are_proven_and_survive_the_erasure_of_their_cause(site: Arc<TestSite>) {
+    let org = Organization::open(&site, false).await;
+    let stream = format!("--tenant {} --store {}", org.author.stream.tenant_id, org.author.stream.store_id);
+    let order = org.append("order", json!({}), None).await;
+    let call = org.refund(7, Some(&order)).await;
+    assert_eq!(org.settled(&call).await["status"], "idle");
+    site.write("note.json", r#"{"text":"kept"}"#);
+    let command = format!(
+        "append note.json {stream} --caused-by {call} --output json --api-key {}",
+        crate::node::ADMIN_KEY
+    );
+    let note = text(&org.run(&command).await.json(0)["events"][0]["event_id"]);
+    assert!(org.run(&format!("explain {call}")).await.must(0).stdout.contains(&note));
+
+    // Neither a replay, a rejected event nor an ID from elsewhere adds a step.
+    let (admin, old) = (org.node.api(), org.author.draft("{}"));
+    for cause in [None, Some(order.as_str())] {
+        org.ingest(&admin, old.clone(), cause).await.json();
+    }
+    org.ingest(&admin, Draft { base_version: Some(99), ..org.author.draft("{}") }, Some(&order)).await.json();
+    let other = Author::known_to(&admin).await;
+    let foreign = other.draft("{}");
+    other.ingest(&admin, &[other.sign(foreign.clone())]).await;
+    for cause in [Uuid::new_v4().to_string(), foreign.event_id.to_string()] {
+        org.ingest(&admin, org.author.draft("{}"), Some(&cause)).await.refused(400, "INVALID_FIELD_VALUE");
+    }
+    let limited = org.key_with(json!({ "storeIds": [org.author.stream.store_id] })).await;
+    assert_eq!(org.ingest(&limited, org.author.draft("{}"), Some(&order)).await.status, 403);
+    assert_eq!(org.ids("").await, [order.as_str()]);
+
+    for (erased, has_note) in [(&order, true), (&note, false)] {
+        org.run(&format!("events erase {erased} {stream} --reason requested --yes")).await.must(0);
+        for subject in [&order, &call, &note] {
+            let bundle = org.run(&format!("prove {subject}")).await.json(0);
+            assert_eq!(bundle["format"], "bowline-proof-bundle/3");
+            assert_eq!(bundle["events"].as_array().unwrap().len(), 5);
+            assert_eq!(["kept", "amount"].map(|word| bundle.to_string().contains(word)), [has_note, false]);
+        }
+    }
+}
+
+pub(crate) async fn cancelling_ends_approvals_and_blocks_actions_and_tools(site: Arc<TestSite>) {
+    let org = Organization::open(&site, true).await;
+    org.deploy_clerk().await;
+    org.on("order", "start_approval", json!({ "workflow": "Review", "title": "Order" })).await;
+    let order = org.append("order", json!({}), None).await;
+    org.append("task", task(500), Some(&order)).await;
+    until(async || steps(&org.story(&order).await, "approval.started").len() == 2).await;
+    until(async || org.ids("&status=awaiting_approval").await == [order.as_str()]).await;
+    org.run(&format!("stories wait {order} --timeout 1")).await.must(1);
+    org.post("/api/v1/agents/clerk/suspend", json!({})).await;
+    org.append("task", json!({ "tool": "notify" }), Some(&order)).await;
+    until(async || steps(&org.story(&order).await, "agent.message_issued").len() == 2).await;
+    until(async || org.ids("&status=running").await == [order.as_str()]).await;
+
+    let path = format!("/api/v1/stories/{order}/cancel");
+    assert_eq!(org.key_with(json!({})).await.post(&path, "{}").await.status, 403);
+    assert_eq!(Team::on(&org.node).administrator().await.post(&path, "{}").await.status, 404);
+    org.run(&format!("stories cancel {order} --reason duplicate")).await.must(0);
+    org.post("/api/v1/agents/clerk/resume", json!({})).await;
+    let late = org.append("order", json!({}), Some(&order)).await;
+    until(async || org.story(&late).await.to_string().contains("its story was cancelled")).await;
+    until(async || steps(&org.story(&order).await, "approval.cancelled").len() == 2).await;
+    let story = org.settled(&order).await;
+    assert_eq!(
+        org.post(&path, json!({})).await,
+        json!({ "id": order, "status": "cancelled", "in_flight": [] }),
+        "{story}"
+    );
+    assert_eq!((steps(&story, "approval.started").len(), org.receiver.count()), (2, 0));
+    assert_eq!(org.ids("&status=cancelled").await, [order.as_str()]);
+    assert!(org.ids("&status=needs_attention").await.is_empty());
+    org.api().post(&format!("/api/v1/stories/{order}/retry"), "{}").await.refused(400, "INVALID_FIELD_VALUE");
+    org.run(&format!("prove {order}")).await.must(0);
+}
+
+pub(crate) async fn agents_wait_for_approvals_across_a_crash(site: Arc<TestSite>) {
+    let mut org = Organization::open(&site, true).await;
+    let (team, mut tasks) = (org.deploy_clerk().await, Vec::new());
+    // More than an agent may have in flight.
+    for amount in 101..113 {
+        tasks.push(org.append("task", task(amount), None).await);
+    }
+    until(async || org.ids("&status=awaiting_approval").await.len() == tasks.len()).await;
+    team.deploy(
+        "tool-caller",
+        "stranger",
+        json!({ "manifest": { "actions": { "refund": { "use": "refund" } } } }),
+    )
+    .await;
+    for (agent, performative) in [("clerk", "inform"), ("clerk-2", "inform"), ("stranger", "failure")] {
+        let reply = team.ask(agent, &task(5)).await;
+        assert_eq!(reply["performative"], performative, "{reply}");
+    }
+    org.node.kill();
+    site.leases_run_out().await;
+    org.node = org.node.again().await;
+    org.decide(&tasks[0], json!({ "toState": 11, "comment": "no receipt" })).await;
+    let rejected = org.settled(&tasks[0]).await;
+    assert!(rejected["problems"].to_string().contains("rejected: no receipt"), "{rejected}");
+
+    org.post("/api/v1/agents/clerk/suspend", json!({})).await;
+    org.decide(&tasks[1], json!({ "toState": 10 })).await;
+    org.run(&format!("stories wait {} --timeout 2", tasks[1])).await.must(1);
+    assert_eq!(org.receiver.count(), 2);
+    org.post("/api/v1/agents/clerk/resume", json!({})).await;
+    assert_eq!(org.settled(&tasks[1]).await["status"], "idle");
+    assert_eq!(org.api().ask("DELETE", "/api/v1/agents/clerk?force=true", "").await.status, 204);
+    until(async || !steps(&org.story(&tasks[2]).await, "action.cancelled").is_empty()).await;
+    assert_eq!(
+        Vec::from_iter(org.receiver.received().iter().map(|request| request.json()["amount"].clone())),
+        [5, 5, 102]
+    );
+}
+
+pub(crate) async fn mcp_offers_actions_without_agents(site: Arc<TestSite>) {
+    let org = Organization::open(&site, false).await;
+    let rpc = async |api: &Api, method: &str, params: Value| -> Value {
+        let message = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let response = api
+            .and("content-type", "application/json")
+            .and("accept", "application/json, text/event-stream")
+            .post("/api/v1/mcp", message.to_string())
+            .await;
+        let data = response
+            .text
+            .lines()
+            .rev()
+            .find_map(|line| line.strip_prefix("data: "))
+            .unwrap_or(&response.text);
+        assert_eq!(response.status, 200, "{data}");
+        serde_json::from_str::<Value>(data).unwrap()["result"].take()
+    };
+    let (writer, reader) = (org.key_with(json!({})).await, org.key_with(json!({ "readOnly": true })).await);
+    assert_eq!(rpc(&reader, "tools/list", json!({})).await["tools"], json!([]));
+    assert_eq!(
+        rpc(&writer, "tools/list", json!({})).await["tools"][0]["inputSchema"]["required"],
+        json!(["idempotency_key"])
+    );
+    let refund = async |arguments: Value| {
+        rpc(&writer, "tools/call", json!({ "name": "refund", "arguments": arguments })).await
+    };
+    let poll =
+        async || refund(json!({ "amount": 140, "idempotency_key": "a" })).await["structuredContent"].take();
+    let call = poll().await;
+    assert_eq!(call["state"], "awaiting_approval");
+    for invalid in [
+        json!({ "amount": 1 }),
+        json!({ "amount": 1, "idempotency_key": "a" }),
+        json!({ "to": 1, "idempotency_key": "b" }),
+    ] {
+        assert_eq!(refund(invalid).await["isError"], true);
+    }
+    until(async || org.ids("&status=awaiting_approval").await.len() == 1).await;
+    org.decide(&text(&call["id"]), json!({ "toState": 10 })).await;
+    until(async || poll().await["state"] == "succeeded").await;
+    assert_eq!(
+        Vec::from_iter(org.receiver.received().iter().map(|request| request.json())),
+        [json!({ "amount": 140 })]
+    );
+}

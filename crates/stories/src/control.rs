@@ -1,0 +1,286 @@
+//! Waits for, cancels and retries a story.
+//!
+//! A cancellation is durable before anything else happens, and every action checks for it before it starts. Work that passed
+//! that check is reported as in flight. The remaining steps are idempotent, so repeating the request completes them.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_causation::calls::{Call, CallError, CallFilter, CallState, Calls};
+use bowline_causation::{ActionKind, Automation, CausedBy, Journal, NewEvent, STORY_IS_CANCELLED, names};
+use bowline_http::{Action, AnswerRoom, ApiError, JsonBody, Member, NoMembers, PathParams, WaitingRequests};
+use bowline_runtime::Shutdown;
+use bowline_store::Permission;
+use bowline_store::features::{self, Feature};
+use bowline_types::{Code, EventId, TenantId, public_tenant};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use crate::status::{PAGE_CALLS, Progress, ProgressReader, StoryStatus, open_approvals};
+use crate::story::{PAYLOAD_BYTES_MAX, Story};
+
+const REASON_BYTES_MAX: usize = 500;
+const WAITING_MAX: usize = 256;
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// A request to cancel a story.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CancelStory {
+    /// Up to 500 bytes. It is stored permanently.
+    reason: Option<String>,
+}
+
+/// A story after its cancellation.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct CancelledStory {
+    /// The ID of the first event.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: EventId,
+    /// The status.
+    pub status: StoryStatus,
+    /// The calls, deliveries and tool calls that may still take effect.
+    pub in_flight: Vec<String>,
+}
+
+/// A story after its failed calls were requeued.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct RetriedStory {
+    /// The ID of the first event.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: EventId,
+    /// The status.
+    pub status: StoryStatus,
+    /// The calls.
+    pub retried: Vec<String>,
+}
+
+/// The requests that wait for a story.
+#[derive(Clone)]
+pub(crate) struct Waiters {
+    requests: WaitingRequests,
+    /// Ends their waits when the node stops.
+    pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
+}
+
+impl Waiters {
+    pub(crate) fn new() -> Self {
+        Self { requests: WaitingRequests::new(WAITING_MAX), shutdown: Arc::default() }
+    }
+
+    /// Returns when the story has nothing pending, or after `time_max`. It holds no events between two polls.
+    pub(crate) async fn wait(
+        &self,
+        automation: &Automation,
+        (viewer, id): (Option<TenantId>, &str),
+        room: &AnswerRoom,
+        time_max: Duration,
+    ) -> Result<(), ApiError> {
+        let _permit = self.requests.admit(viewer.unwrap_or(TenantId::NIL)).ok_or_else(|| {
+            ApiError::new(
+                Code::ServiceUnavailable,
+                "this organization has too many requests waiting for stories",
+            )
+        })?;
+        let shutdown = self.shutdown.get().cloned().unwrap_or_else(Shutdown::new);
+        let (deadline, mut interval, mut previous) = (Instant::now() + time_max, POLL_INTERVAL_MIN, None);
+        while Instant::now() < deadline && !shutdown.has_begun() {
+            room.reserve(PAYLOAD_BYTES_MAX).await?;
+            let began = Instant::now();
+            let (story, progress) = read(automation, viewer, id).await?;
+            let (status, steps) = (progress.status(), story.steps.len());
+            let is_pending = status.is_pending() || (status == StoryStatus::Idle && progress.is_recent);
+            drop((story, progress));
+            room.release();
+            if is_pending {
+                // A large story is polled less often.
+                let wake = deadline.min(Instant::now() + interval.max(began.elapsed() * 4));
+                tokio::time::timeout_at(wake, shutdown.begun()).await.ok();
+                (interval, previous) = (POLL_INTERVAL_MAX.min(interval * 3 / 2), None);
+            } else if status != StoryStatus::Idle || previous.replace(steps) == Some(steps) {
+                // Work can add a step and end between the two reads of a poll, so `idle` must be confirmed.
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Cancel a story: its open approvals and unsent calls end, and no further action or tool call starts.
+#[utoipa::path(post, path = "/api/v1/stories/{id}/cancel", operation_id = "cancel_story", tag = "stories",
+    params(("id" = String, Path, description = "The ID of any step or call")), request_body = CancelStory, responses(
+    (status = 200, description = "The cancelled story", body = CancelledStory),
+    (status = 404, description = "`EVENT_NOT_FOUND`")))]
+pub(crate) async fn cancel(
+    State(automation): State<Automation>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+    JsonBody(CancelStory { reason }): JsonBody<CancelStory>,
+) -> Result<Json<CancelledStory>, ApiError> {
+    let (viewer, journal) = (member.any(Permission::Admin)?, automation.journal());
+    if reason
+        .as_ref()
+        .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.contains(char::is_control))
+    {
+        return Err(ApiError::field(
+            "reason",
+            format!("must be one line of at most {REASON_BYTES_MAX} bytes"),
+        ));
+    }
+    room.reserve(PAYLOAD_BYTES_MAX).await?;
+    let story = Box::pin(Story::find_whole(&automation, viewer, &id)).await?;
+    let (tenant_id, first) = (story.tenant_id, story.first().clone());
+    if tenant_id == public_tenant() {
+        return Err(ApiError::field("id", "is a public event; name the organization whose story to cancel"));
+    }
+    features::require(&journal.line().store.engine(), Feature::STORY_CONTROL).await?;
+    let payload = json!({ "story_id": story.id(), "reason": reason, "by": member.who() });
+    let event = NewEvent::entry(
+        (tenant_id, Journal::cancellation_id(&first)),
+        names::STORY_CANCELLED,
+        &CausedBy::event(&first),
+        payload,
+    );
+    journal.append(event).await.map_err(interrupted)?;
+    record(journal, &member, &story, names::STORY_CANCELLED).await;
+    drop(story);
+
+    let story = Box::pin(Story::whole(journal, tenant_id, first)).await?;
+    let reason = reason
+        .map_or_else(|| STORY_IS_CANCELLED.to_owned(), |reason| format!("{STORY_IS_CANCELLED}: {reason}"));
+    let mut in_flight = Box::pin(withdraw(&automation, &story, &reason)).await?;
+    let progress = ProgressReader::new(&automation, Some(tenant_id)).read(&story).await?;
+    let tool_calls = progress.work.iter().filter(|work| work.kind == "tool_call" && work.call_id.is_none());
+    in_flight.extend(tool_calls.map(|work| work.id.clone()));
+    Ok(Json(CancelledStory {
+        id: story.id(),
+        status: progress.status(),
+        in_flight: Vec::from_iter(in_flight),
+    }))
+}
+
+/// Requeue a story's failed calls. Its other problems name their own remedies.
+#[utoipa::path(post, path = "/api/v1/stories/{id}/retry", operation_id = "retry_story", tag = "stories",
+    params(("id" = String, Path, description = "The ID of any step or call")),
+    request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The story", body = RetriedStory),
+    (status = 400, description = "The story is cancelled"),
+    (status = 404, description = "`EVENT_NOT_FOUND`")))]
+pub(crate) async fn retry(
+    State(automation): State<Automation>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+    _: NoMembers,
+) -> Result<Json<RetriedStory>, ApiError> {
+    let viewer = member.any(Permission::Admin)?;
+    room.reserve(PAYLOAD_BYTES_MAX).await?;
+    let (story, progress) = read(&automation, viewer, &id).await?;
+    if progress.is_cancelled {
+        return Err(ApiError::field("id", "belongs to a cancelled story, which cannot be retried"));
+    }
+    let mut retried = Vec::new();
+    if let Some(calls) = automation.calls() {
+        for call in calls_in(calls.as_ref(), &story, &[CallState::Failed]).await?.into_iter().rev() {
+            match calls.retry(story.tenant_id, call.id).await {
+                Ok(call) => retried.push(call.id.to_string()),
+                Err(CallError::Interrupted(problem)) => return Err(interrupted(problem)),
+                // It has changed since it was listed, or remains among the story's problems.
+                Err(_) => {}
+            }
+        }
+    }
+    record(automation.journal(), &member, &story, "story.retried").await;
+    let progress = ProgressReader::new(&automation, Some(story.tenant_id)).read(&story).await?;
+    Ok(Json(RetriedStory { id: story.id(), status: progress.status(), retried }))
+}
+
+/// The whole story of an ID, and its progress.
+pub(crate) async fn read(
+    automation: &Automation,
+    viewer: Option<TenantId>,
+    id: &str,
+) -> Result<(Story, Progress), ApiError> {
+    let story = Box::pin(Story::find_whole(automation, viewer, id)).await?;
+    let progress = ProgressReader::new(automation, Some(story.tenant_id)).read(&story).await?;
+    Ok((story, progress))
+}
+
+/// Cancels calls, queued native actions and approvals. Returns the work that may still take effect.
+async fn withdraw(
+    automation: &Automation,
+    story: &Story,
+    reason: &str,
+) -> Result<BTreeSet<String>, ApiError> {
+    let (journal, tenant_id, mut in_flight) = (automation.journal(), story.tenant_id, BTreeSet::new());
+    if let Some(calls) = automation.calls() {
+        let states = [CallState::AwaitingApproval, CallState::Waiting, CallState::Running, CallState::Failed];
+        for call in calls_in(calls.as_ref(), story, &states).await? {
+            let Call { id, state, .. } =
+                calls.cancel(tenant_id, call.id, reason).await.map_err(interrupted)?;
+            in_flight.extend((state.is_open() || state == CallState::Unknown).then(|| id.to_string()));
+        }
+    }
+    if let Some(deliveries) = automation.deliveries() {
+        for (step, _) in &story.steps {
+            let mut jobs = deliveries.of_event(tenant_id, step.envelope.event_id).await?;
+            jobs.retain(|job| {
+                !job.is_of_call
+                    && job.stream == step.envelope.stream
+                    && ["waiting", "parked", "running"].contains(&job.state)
+            });
+            for job in jobs {
+                let is_skipped = ActionKind::parse(&job.action_type).is_some()
+                    && deliveries.skip(job.id, journal.line().clock.now()).await?;
+                if !is_skipped || journal.has_signed(tenant_id, EventId::new(job.id)).await? {
+                    in_flight.insert(job.id.to_string());
+                }
+            }
+        }
+    }
+    if let Some(approvals) = automation.approvals() {
+        for id in open_approvals(story) {
+            approvals.cancel(tenant_id, id.uuid(), reason).await.map_err(interrupted)?;
+        }
+    }
+    Ok(in_flight)
+}
+
+async fn calls_in(calls: &dyn Calls, story: &Story, states: &[CallState]) -> Result<Vec<Call>, ApiError> {
+    let mut found: Vec<Call> = Vec::new();
+    loop {
+        let before = found.last().map(|call| (call.created_at, call.id));
+        let filter = CallFilter {
+            states: states.to_vec(),
+            story_id: Some(story.id()),
+            before,
+            limit: PAGE_CALLS,
+            action: None,
+        };
+        let page = calls.list(story.tenant_id, filter).await.map_err(interrupted)?;
+        let is_last = page.len() < PAGE_CALLS;
+        found.extend(page);
+        if is_last {
+            return Ok(found);
+        }
+    }
+}
+
+async fn record(journal: &Journal, member: &Member, story: &Story, name: &'static str) {
+    let (line, action) =
+        (journal.line(), Action { tenant_id: story.tenant_id, name, subject: story.id().to_string() });
+    member.principal.record(line.store.as_ref(), line.clock.now(), action).await;
+}
+
+fn interrupted(problem: impl std::fmt::Display) -> ApiError {
+    ApiError::new(Code::OutcomeUnknown, format!("{problem}; repeat the request to complete it"))
+}

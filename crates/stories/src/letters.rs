@@ -1,0 +1,56 @@
+//! The line's dead letters as problems of stories.
+//!
+//! An event that a follower set aside is a step. A rejected event is not on the line, and belongs to no story.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_causation::work::{Work, WorkSource, WorkState};
+use bowline_store::{DeadLetter, LetterFilter, LetterOrder, LetterStatus, LineStore, StoreError};
+use bowline_types::TenantId;
+use bowline_ves::Envelope;
+
+/// The newest letters of each status that are read.
+const LETTERS_MAX: usize = 10_000;
+
+pub(crate) struct LineLetters(pub(crate) Arc<dyn LineStore>);
+
+#[async_trait]
+impl WorkSource for LineLetters {
+    fn concerns(&self, _: &Envelope) -> bool {
+        true
+    }
+
+    async fn work(&self, tenant_id: Option<TenantId>) -> Result<Vec<Work>, StoreError> {
+        let mut work = Vec::new();
+        for status in [LetterStatus::Pending, LetterStatus::Failed] {
+            let filter = LetterFilter {
+                tenant_id,
+                status: Some(status),
+                without_events: true,
+                ..LetterFilter::default()
+            };
+            work.extend(
+                self.0
+                    .letters(filter, LetterOrder::Newest(None), LETTERS_MAX)
+                    .await?
+                    .into_iter()
+                    .map(describe),
+            );
+        }
+        Ok(work)
+    }
+}
+
+fn describe(DeadLetter { id, letter, created_at, .. }: DeadLetter) -> Work {
+    let message = format!("`{}` event {}: {}", letter.event_type, letter.event_id, letter.error_message);
+    Work {
+        kind: "event",
+        id: id.to_string(),
+        mark: (created_at, id.uuid()),
+        tenant_id: Some(letter.stream.tenant_id),
+        event: letter.sequence_number.map(|_| (letter.stream, letter.event_id)),
+        call_id: None,
+        state: WorkState::Failed { message, fix: format!("bowline dead-letters retry {id}") },
+    }
+}

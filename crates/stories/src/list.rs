@@ -1,0 +1,356 @@
+//! Lists stories without a table of its own, so that it costs nothing until it is used, and never lags.
+//!
+//! Failed and running stories are found from their work, and the others by reading the line backwards. Each story is listed at
+//! one of its entries, so pages do not repeat it. A request stops after a time limit, and its cursor continues the search.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_causation::calls::CallFilter;
+use bowline_causation::work::{Work, WorkMark};
+use bowline_causation::{Automation, Journal, names};
+use bowline_http::{AnswerRoom, ApiError, Member, Params, limit};
+use bowline_store::{Permission, ReadQuery, StoreError, StoredEvent, StreamHead};
+use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::status::{
+    APPROVAL_STARTED, FAILED_CALLS, Progress, ProgressReader, RUNNING_CALLS, StoryProblem, StoryStatus,
+    open_approvals,
+};
+use crate::story::{PAYLOAD_BYTES_MAX, Story};
+
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
+/// Entries that are read at a time.
+const BATCH_ENTRIES: usize = 64;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct StoriesQuery {
+    /// Only stories with this status.
+    #[param(inline)]
+    status: Option<StoryStatus>,
+    /// Only stories whose first event has this type.
+    event_type: Option<String>,
+    /// Maximum page size, 1 to 100. Defaults to 20.
+    limit: Option<usize>,
+    /// The `next` value from the previous page.
+    cursor: Option<String>,
+}
+
+/// A page of stories. It can be short or empty although more follow.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StoryList {
+    /// The stories, newest first.
+    pub data: Vec<StorySummary>,
+    /// `cursor` of the next page; null on the last one.
+    pub next: Option<String>,
+    /// The roles whose dead letters are not included, because they run in another process.
+    pub unchecked: Vec<String>,
+}
+
+/// A story, or a dead letter that belongs to none.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StorySummary {
+    /// The ID of the first event.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: EventId,
+    /// The organization; null for the node's own bridge writes.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub tenant_id: Option<TenantId>,
+    /// The status.
+    pub status: StoryStatus,
+    /// The first event's type, or `dead_letter` for one without a story.
+    pub event_type: String,
+    /// The first event's entity type.
+    pub entity_type: String,
+    /// The first event's entity ID.
+    pub entity_id: String,
+    /// When the first event was sequenced.
+    #[schema(value_type = String, format = "date-time")]
+    pub started_at: Timestamp,
+    /// When the latest step was sequenced.
+    #[schema(value_type = String, format = "date-time")]
+    pub updated_at: Timestamp,
+    /// Up to 20 of its problems.
+    pub problems: Vec<StoryProblem>,
+}
+
+struct Search<'a> {
+    reader: ProgressReader<'a>,
+    journal: &'a Journal,
+    query: StoriesQuery,
+    limit: usize,
+    deadline: Instant,
+    seen: HashSet<(TenantId, Hash)>,
+    found: Vec<StorySummary>,
+}
+
+/// List stories. With `status=needs_attention`, it finds every kind of failed work.
+#[utoipa::path(get, path = "/api/v1/stories", operation_id = "list_stories", tag = "stories", params(StoriesQuery), responses(
+    (status = 200, description = "A page of stories", body = StoryList)))]
+pub(crate) async fn list(
+    State(automation): State<Automation>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<StoriesQuery>,
+) -> Result<Json<StoryList>, ApiError> {
+    let reader = ProgressReader::new(&automation, member.any(Permission::Read)?);
+    let (limit, status) = (limit(query.limit)?, query.status);
+    room.reserve(PAYLOAD_BYTES_MAX).await?;
+    let (journal, deadline) = (automation.journal(), Instant::now() + SEARCH_TIME_MAX);
+    let mut search =
+        Search { reader, journal, query, limit, deadline, seen: HashSet::new(), found: Vec::new() };
+    let next = match status {
+        Some(status @ (StoryStatus::NeedsAttention | StoryStatus::Running)) => {
+            Box::pin(search.in_work(status)).await?
+        }
+        Some(StoryStatus::AwaitingApproval) => {
+            Box::pin(search.in_line(names::APPROVALS_STORE, Some(APPROVAL_STARTED))).await?
+        }
+        Some(StoryStatus::Cancelled) => {
+            Box::pin(search.in_line(names::JOURNAL_STORE, Some(names::STORY_CANCELLED))).await?
+        }
+        Some(StoryStatus::Idle) | None => Box::pin(search.in_line(names::JOURNAL_STORE, None)).await?,
+    };
+    if member.principal.require_everything().is_err() {
+        search.found.retain(|story| story.tenant_id.is_some());
+    }
+    Ok(Json(StoryList { data: search.found, next, unchecked: automation.remote_work() }))
+}
+
+impl Search<'_> {
+    /// Returns the next cursor.
+    async fn in_work(&mut self, status: StoryStatus) -> Result<Option<String>, ApiError> {
+        let mut before =
+            self.cursor::<u64, _>()?.map(|(micros, id)| (Timestamp::from_micros(micros.cast_signed()), id));
+        let journals = self.heads(names::JOURNAL_STORE).await?;
+        loop {
+            let batch = self.work_before(status, before, &journals).await?;
+            let mut remaining = if batch.len() < BATCH_ENTRIES { batch.len() } else { usize::MAX };
+            for work in batch {
+                let (at, id) = *before.insert(work.mark);
+                if StoryStatus::of(&work) == status {
+                    Box::pin(self.visit_work(work)).await?;
+                }
+                remaining -= 1;
+                if remaining > 0 && self.is_done() {
+                    return Ok(Some(format!("{}_{id}", at.micros())));
+                }
+            }
+            if remaining == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    async fn work_before(
+        &mut self,
+        status: StoryStatus,
+        before: Option<WorkMark>,
+        journals: &[StreamHead],
+    ) -> Result<Vec<Work>, ApiError> {
+        let (automation, has_failed) = (self.reader.automation, status == StoryStatus::NeedsAttention);
+        let mut batch = match automation.deliveries() {
+            Some(deliveries) => {
+                deliveries.work(self.reader.viewer, has_failed, before, BATCH_ENTRIES).await?
+            }
+            None => Vec::new(),
+        };
+        for (name, source) in automation.work_sources() {
+            let all = self.reader.work_in(name, source).await?.iter();
+            let mut older: Vec<_> = all
+                .filter(|work| StoryStatus::of(work) == status && before.is_none_or(|mark| work.mark < mark))
+                .collect();
+            older.sort_by_key(|work| Reverse(work.mark));
+            batch.extend(older.into_iter().take(BATCH_ENTRIES).cloned());
+        }
+        for journal in journals {
+            let states = if has_failed { FAILED_CALLS } else { RUNNING_CALLS }.to_vec();
+            let filter = CallFilter { states, before, limit: BATCH_ENTRIES, ..CallFilter::default() };
+            batch.extend(self.reader.calls(journal.stream.tenant_id, filter).await?);
+        }
+        // A call and its job can have the same mark, and a cursor between the two must not skip the call.
+        batch.sort_by_key(|work| (Reverse(work.mark), StoryStatus::of(work) != status));
+        batch.truncate(BATCH_ENTRIES);
+        Ok(batch)
+    }
+
+    /// Lists a story at its newest work with the wanted status.
+    async fn visit_work(&mut self, work: Work) -> Result<(), ApiError> {
+        let (mark, status) = (work.mark, StoryStatus::of(&work));
+        let Some(story) = unless_damaged(self.story_of(&work).await)? else {
+            if status == StoryStatus::NeedsAttention {
+                self.offer(StorySummary::of_letter(work));
+            }
+            return Ok(());
+        };
+        if self.seen.contains(&story.key()) {
+            return Ok(());
+        }
+        let mut progress = self.reader.read(&story).await?;
+        // The work of a step beyond the limits of a story.
+        if !progress.work.iter().any(|known| known.mark == mark) {
+            progress.include(work);
+        }
+        let newest =
+            progress.work.iter().filter(|work| StoryStatus::of(work) == status).map(|work| work.mark).max();
+        if newest >= Some(mark) && self.seen.insert(story.key()) && newest == Some(mark) {
+            self.offer(StorySummary::of(&story, &progress));
+        }
+        Ok(())
+    }
+
+    async fn story_of(&self, work: &Work) -> Result<Option<Story>, StoreError> {
+        let Some((tenant_id, (stream, event_id))) = work.tenant_id.zip(work.event) else { return Ok(None) };
+        let Some(step) = self.journal.line().store.event(stream, event_id).await? else { return Ok(None) };
+        Story::whole(self.journal, tenant_id, step).await.map(Some)
+    }
+
+    /// Reads a store of each organization backwards, and returns the next cursor.
+    async fn in_line(
+        &mut self,
+        store_id: StoreId,
+        event_type: Option<&str>,
+    ) -> Result<Option<String>, ApiError> {
+        let cursor = self.cursor::<TenantId, u64>()?;
+        for StreamHead { stream, head, .. } in self.heads(store_id).await? {
+            let mut to = match cursor {
+                Some((tenant_id, _)) if stream.tenant_id < tenant_id => continue,
+                Some((tenant_id, to)) if stream.tenant_id == tenant_id => to.min(head),
+                _ => head,
+            };
+            while to > 0 {
+                let from = to.saturating_sub(BATCH_ENTRIES as u64) + 1;
+                let (mut entries, mut next) = (Vec::new(), Some(from));
+                while let Some(from) = next.filter(|from| *from <= to) {
+                    let event_type = event_type.map(str::to_owned);
+                    let query = ReadQuery {
+                        to: Some(to),
+                        event_type,
+                        ..ReadQuery::from(stream, from, BATCH_ENTRIES)
+                    };
+                    let page = self.journal.line().store.read(query).await?;
+                    entries.extend(page.events);
+                    next = page.next;
+                }
+                to = from - 1;
+                while let Some(entry) = entries.pop() {
+                    let number = entry.receipt.sequence_number;
+                    Box::pin(self.visit_entry(entry)).await?;
+                    if self.is_done() {
+                        to = number - 1;
+                        break;
+                    }
+                }
+                if self.is_done() {
+                    return Ok((to > 0 || self.reader.viewer.is_none())
+                        .then(|| format!("{}_{to}", stream.tenant_id)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists a story at its first journal entry, its cancellation or its oldest open approval.
+    async fn visit_entry(&mut self, entry: StoredEvent) -> Result<(), ApiError> {
+        let StreamId { tenant_id, store_id } = entry.envelope.stream;
+        let approval = (store_id == names::APPROVALS_STORE).then(|| entry.envelope.entity_id.parse().ok());
+        let step = match self.query.status {
+            Some(StoryStatus::Idle) | None => unless_damaged(self.journal.story_opened_by(&entry).await)?,
+            Some(_) => Some(entry),
+        };
+        let Some(step) = step else { return Ok(()) };
+        let Some(story) = unless_damaged(Story::whole(self.journal, tenant_id, step).await.map(Some))? else {
+            return Ok(());
+        };
+        if approval.is_none_or(|id| id == open_approvals(&story).first().copied())
+            && self.seen.insert(story.key())
+        {
+            let progress = self.reader.read(&story).await?;
+            self.offer(StorySummary::of(&story, &progress));
+        }
+        Ok(())
+    }
+
+    fn offer(&mut self, story: StorySummary) {
+        if self.query.status.is_none_or(|status| status == story.status)
+            && self.query.event_type.as_ref().is_none_or(|event_type| *event_type == story.event_type)
+        {
+            self.found.push(story);
+        }
+    }
+
+    async fn heads(&self, store_id: StoreId) -> Result<Vec<StreamHead>, StoreError> {
+        let store = &self.journal.line().store;
+        let mut heads = match self.reader.viewer {
+            Some(tenant_id) => Vec::from_iter(store.head(StreamId::new(tenant_id, store_id)).await?),
+            None => store.streams().await?,
+        };
+        heads.retain(|head| head.stream.store_id == store_id);
+        Ok(heads)
+    }
+
+    fn cursor<A: FromStr, B: FromStr>(&self) -> Result<Option<(A, B)>, ApiError> {
+        let Some(text) = &self.query.cursor else { return Ok(None) };
+        let parts =
+            text.split_once('_').and_then(|(first, second)| first.parse().ok().zip(second.parse().ok()));
+        parts
+            .map(Some)
+            .ok_or_else(|| ApiError::field("cursor", "must be the `next` value of a previous page"))
+    }
+
+    fn is_done(&self) -> bool {
+        self.found.len() >= self.limit || Instant::now() >= self.deadline
+    }
+}
+
+impl StorySummary {
+    fn of(story: &Story, progress: &Progress) -> Self {
+        let StoredEvent { envelope, receipt, .. } = story.first();
+        Self {
+            id: envelope.event_id,
+            tenant_id: Some(story.tenant_id),
+            status: progress.status(),
+            event_type: envelope.event_type.clone(),
+            entity_type: envelope.entity_type.clone(),
+            entity_id: envelope.entity_id.clone(),
+            started_at: receipt.sequenced_at,
+            updated_at: story
+                .events()
+                .map(|step| step.receipt.sequenced_at)
+                .fold(receipt.sequenced_at, Ord::max),
+            problems: progress.problems(),
+        }
+    }
+
+    fn of_letter(work: Work) -> Self {
+        let ((at, id), mut progress) = (work.mark, Progress::default());
+        progress.include(work.clone());
+        Self {
+            id: EventId::new(id),
+            tenant_id: work.tenant_id,
+            status: progress.status(),
+            event_type: "dead_letter".to_owned(),
+            entity_type: work.kind.to_owned(),
+            entity_id: work.id,
+            started_at: at,
+            updated_at: at,
+            problems: progress.problems(),
+        }
+    }
+}
+
+/// One story that cannot be traced must not hide the others.
+fn unless_damaged<T>(traced: Result<Option<T>, StoreError>) -> Result<Option<T>, StoreError> {
+    traced.or_else(|error| if error.retryable() { Err(error) } else { Ok(None) })
+}
