@@ -3,6 +3,7 @@
 //! Both use these definitions, so they cannot disagree about a byte. This crate has no I/O, clock or randomness, and
 //! compiles to WebAssembly.
 
+pub mod call;
 pub mod chain;
 mod link;
 pub mod names;

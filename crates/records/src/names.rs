@@ -31,6 +31,16 @@ pub const CONTRACT_FAILED: &str = "contract.failed";
 pub const DELIVERY_SUCCEEDED: &str = "delivery.succeeded";
 /// A delivery whose last attempt failed.
 pub const DELIVERY_FAILED: &str = "delivery.failed";
+/// The prefix of the journal events of named actions' calls. An outcome's type ends with the call's state.
+pub const ACTION_PREFIX: &str = "action.";
+/// A named action was called.
+pub const ACTION_REQUESTED: &str = "action.requested";
+/// The node executed a call.
+pub const ACTION_SUCCEEDED: &str = "action.succeeded";
+/// An administrator decided whether a call took effect.
+pub const ACTION_RESOLVED: &str = "action.resolved";
+/// No further action of a story may start.
+pub const STORY_CANCELLED: &str = "story.cancelled";
 /// The step of an approval that adds a document.
 pub const APPROVAL_DOCUMENT: &str = "approval.document";
 /// The bytes of an approval's document were erased.

@@ -2,6 +2,8 @@
 //!
 //! A field that is missing meets no comparison but that it is another value.
 
+use std::mem::discriminant;
+
 use bowline_types::FieldPath;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -46,7 +48,7 @@ pub struct Condition {
 
 impl Condition {
     /// Why it can't be a condition, if that is so.
-    pub(crate) fn problem(&self) -> Option<&'static str> {
+    pub fn problem(&self) -> Option<&'static str> {
         // `amount > 5` is a misplaced expression. A name with such characters needs a pointer.
         let is_expression = !self.field.starts_with('/') && self.field.contains([' ', '<', '>', '=']);
         if is_expression || self.path().problem().is_some() || self.field.len() > FIELD_BYTES_MAX {
@@ -73,6 +75,13 @@ impl Condition {
     /// Whether it holds for that data. A member named `a.b` is ignored, so that a requester cannot mask the nested value.
     pub(crate) fn holds(&self, data: &Value) -> bool {
         self.accepts(self.path().resolve(data))
+    }
+
+    /// Whether it holds, or `None` if the field is missing or has another type than the value.
+    pub fn evaluate(&self, data: &Value) -> Option<bool> {
+        let found = self.path().resolve(data);
+        let is_comparable = found.is_some_and(|found| discriminant(found) == discriminant(&self.value));
+        (is_comparable || self.op == Comparison::Exists).then(|| self.accepts(found))
     }
 
     /// The field and the reason why the data does not meet the condition.

@@ -3,6 +3,8 @@
 //! An approval's outcome must match the replayed decisions and data, and a call's result must match its block. A signature
 //! of the node is not enough for either.
 
+mod calls;
+
 use std::collections::BTreeMap;
 
 use bowline_records::chain::verify_call;
@@ -23,6 +25,7 @@ pub(super) struct ContentCheck {
     approvals: BTreeMap<Uuid, Proven>,
     /// By the position of the deciding step. The request may have been reopened before its outcome is listed.
     decisions: BTreeMap<usize, Decision>,
+    calls: calls::CallCheck,
 }
 
 struct Decision {
@@ -53,6 +56,7 @@ impl ContentCheck {
         envelope: &Envelope,
         receipt: &Receipt,
     ) -> Result<(), String> {
+        self.calls.check(position, listed.cause, envelope)?;
         match (envelope.stream.store_id, envelope.entity_type.as_str(), envelope.event_type.as_str()) {
             (names::APPROVALS_STORE, names::APPROVAL, _) => {
                 let record = replay::parse_record(envelope)?;

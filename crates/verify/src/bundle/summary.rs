@@ -3,7 +3,7 @@
 //! An event type has a special meaning only in the store that the node reserves for it, so a client's event never reads
 //! like an approval or a contract call.
 
-use bowline_records::{CausedBy, names};
+use bowline_records::{CausedBy, Link, names};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
 use bowline_ves::Envelope;
 use bowline_workflow::Actor;
@@ -35,6 +35,13 @@ impl Narrator {
             }
             (names::JOURNAL_STORE, names::MESSAGE_ISSUED) => {
                 format!("The {via} issued a message to the agent `{}`", field("/agent"))
+            }
+            (names::JOURNAL_STORE, kind) if kind.starts_with(names::ACTION_PREFIX) => {
+                call_step(kind, &payload, &via)
+            }
+            (names::JOURNAL_STORE, Link::JOIN_EVENT) => format!("The {via} added an event to the story"),
+            (names::JOURNAL_STORE, names::STORY_CANCELLED) => {
+                "An administrator cancelled the story".to_owned()
             }
             (names::JOURNAL_STORE, names::CONTRACT_SIGNED) => {
                 format!("The {via} requested transaction {}", field("/transaction"))
@@ -99,6 +106,23 @@ impl Narrator {
             Some(state) => format!("A decision for `{}` was signed by {holder}", text(state.get("name"))),
             None => format!("The step `{}` was signed by {holder}", envelope.event_type),
         }
+    }
+}
+
+fn call_step(event_type: &str, payload: &Value, via: &str) -> String {
+    let field = |pointer: &str| text(payload.pointer(pointer));
+    let (action, state, reason) = (field("/action"), field("/state"), field("/error/message"));
+    match event_type {
+        names::ACTION_REQUESTED => {
+            let needs =
+                if payload["requires_approval"] == true { "needs approval" } else { "needs no approval" };
+            let arguments = field("/arguments");
+            let cut = if arguments.chars().count() > 1_000 { "…" } else { "" };
+            format!("The {via} called `{action}`, which {needs}, with {arguments:.1000}{cut}")
+        }
+        names::ACTION_SUCCEEDED => format!("The call of `{action}` succeeded at {}", field("/destination")),
+        names::ACTION_RESOLVED => format!("The call of `{action}` was declared {state} by {reason}"),
+        _ => format!("The call of `{action}` ended as {state}: {reason}"),
     }
 }
 

@@ -1,0 +1,59 @@
+//! The signed request of a named action's call, and what binds an approval to it.
+//!
+//! The node and the offline verifier derive the approval's ID and data from the request with these functions, and accept no other.
+
+use bowline_types::EventId;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+/// The member of an approval's data that describes its call. No argument's name starts with it.
+pub const CALL_MEMBER: &str = "_call";
+
+/// The payload of `action.requested`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Requested {
+    /// The call.
+    pub call_id: Uuid,
+    /// The action's name.
+    pub action: String,
+    /// The hash of its definition, without secrets and callers.
+    pub definition: Hash,
+    /// Such as `agent:support`.
+    pub caller: String,
+    /// The arguments.
+    pub arguments: Map<String, Value>,
+    /// Whether a person must approve it.
+    pub requires_approval: bool,
+}
+
+impl Requested {
+    /// The data that must be approved.
+    pub fn approval_data(&self) -> Value {
+        let mut data = Value::Object(self.arguments.clone());
+        data[CALL_MEMBER] = json!({ "id": self.call_id, "action": self.action, "caller": self.caller, "definition": self.definition });
+        data
+    }
+}
+
+/// The ID of a call's `action.requested`. The call's own ID belongs to the event of a native action.
+pub fn request_id(call_id: Uuid) -> EventId {
+    EventId::new(Uuid::new_v5(&call_id, b"requested"))
+}
+
+/// The ID of a call's `action.succeeded`.
+pub fn success_id(call_id: Uuid) -> EventId {
+    EventId::new(Uuid::new_v5(&call_id, b"succeeded"))
+}
+
+/// The ID of the approval of an `action.requested`, and of its first event.
+pub fn approval_id(request_id: EventId) -> Uuid {
+    Uuid::new_v5(&request_id.uuid(), b"approval")
+}
+
+/// The call to which an approval with this ID and data belongs.
+pub fn bound_call(id: Uuid, data: &Value) -> Option<Uuid> {
+    let call_id = data.get(CALL_MEMBER)?.get("id")?.as_str()?.parse().ok()?;
+    (approval_id(request_id(call_id)) == id).then_some(call_id)
+}
