@@ -1,4 +1,4 @@
-//! The four native actions: their arguments, and the contract of the handlers that perform them.
+//! The native actions: their arguments, and the contract of the handlers that perform them.
 //!
 //! Argument names are known in every process, so a trigger can be validated where its action does not run.
 
@@ -28,6 +28,9 @@ pub enum ActionKind {
     SendToAgent,
     /// Calls a contract from the organization's account.
     CallContract,
+    /// Calls a named action for a trigger.
+    #[serde(skip_deserializing)]
+    Named,
 }
 
 /// One execution of an action.
@@ -81,7 +84,8 @@ pub trait ActionHandler: fmt::Debug + Send + Sync {
 impl ActionKind {
     /// The action with this name.
     pub fn parse(name: &str) -> Option<Self> {
-        let all = [Self::AppendEvent, Self::StartApproval, Self::SendToAgent, Self::CallContract];
+        let all =
+            [Self::AppendEvent, Self::StartApproval, Self::SendToAgent, Self::CallContract, Self::Named];
         all.into_iter().find(|kind| kind.as_str() == name)
     }
 
@@ -92,6 +96,7 @@ impl ActionKind {
             Self::StartApproval => "start_approval",
             Self::SendToAgent => "send_to_agent",
             Self::CallContract => "call_contract",
+            Self::Named => "named",
         }
     }
 
@@ -102,6 +107,7 @@ impl ActionKind {
             Self::StartApproval => &["workflow", "title"],
             Self::SendToAgent => &["agent"],
             Self::CallContract => &["contract", "entry"],
+            Self::Named => &["action"],
         }
     }
 
@@ -112,6 +118,7 @@ impl ActionKind {
             Self::StartApproval => &["data"],
             Self::SendToAgent => &["content"],
             Self::CallContract => &["args", "value", "gas_limit"],
+            Self::Named => &["arguments"],
         };
         [self.required(), optional].concat()
     }
@@ -123,7 +130,7 @@ impl ActionKind {
                 return Some(format!("unknown argument; expected one of {}", self.arguments().join(", ")));
             }
             "content" => return None,
-            "payload" | "data" | "args" => (value.is_object(), "an object"),
+            "payload" | "data" | "args" | "arguments" => (value.is_object(), "an object"),
             "value" | "gas_limit" => (value.is_u64(), "a whole number"),
             "store_id" => (value.as_str().is_some_and(|id| Uuid::try_parse(id).is_ok()), "a UUID"),
             _ => (value.is_string(), "a string"),
@@ -138,6 +145,7 @@ impl ActionKind {
             Self::StartApproval => "`approvals.enabled` and `BOWLINE_SECRETS_KEY`",
             Self::SendToAgent => "`agents.enabled` and the agents role",
             Self::CallContract => "`chain.id` and the chain role",
+            Self::Named => "the actions subsystem",
         };
         format!("{} runs only in a process that has {needs}", self.as_str())
     }

@@ -12,6 +12,7 @@ mod channels;
 mod chapters;
 pub mod checks;
 mod config;
+pub mod dispatch;
 mod erasure;
 mod error;
 mod figures;

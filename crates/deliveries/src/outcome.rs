@@ -10,7 +10,7 @@ pub(crate) const SNIPPET_BYTES_MAX: usize = 1_024;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ReceiverAnswer {
     pub(crate) http_status: Option<u16>,
-    /// Its first [`SNIPPET_BYTES_MAX`] bytes at most.
+    /// Its first [`SNIPPET_BYTES_MAX`] bytes at most, or more for a call.
     pub(crate) response: Option<String>,
 }
 
@@ -172,9 +172,13 @@ impl From<Result<ReceiverAnswer, Failure>> for Outcome {
 
 /// The beginning of an answer, as text that every store takes.
 pub(crate) fn snippet(body: &[u8]) -> Option<String> {
-    let mut text =
-        String::from_utf8_lossy(&body[..body.len().min(SNIPPET_BYTES_MAX)]).replace('\0', "\u{fffd}");
-    cut(&mut text, SNIPPET_BYTES_MAX);
+    beginning(body, SNIPPET_BYTES_MAX)
+}
+
+/// [`snippet`] with another limit.
+pub(crate) fn beginning(body: &[u8], bytes_max: usize) -> Option<String> {
+    let mut text = String::from_utf8_lossy(&body[..body.len().min(bytes_max)]).replace('\0', "\u{fffd}");
+    cut(&mut text, bytes_max);
     (!text.is_empty()).then_some(text)
 }
 

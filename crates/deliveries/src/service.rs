@@ -4,13 +4,14 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bowline_causation::{ActionKind, Automation};
 use bowline_runtime::{Clock, RotatingKey, SecretsKeys, Tasks};
 use bowline_store::{Engine, LineStore};
 
 use crate::actions::Actions;
+use crate::dispatch::{AGENT_CALL, Dispatcher};
 use crate::guard::Transport;
 use crate::tables::JobStore;
 use crate::{ActionRules, Config, JobOwners, OwnerKind, RedisQueue, metrics, tables, workers};
@@ -51,6 +52,7 @@ pub(crate) struct DeliveryContext {
     pub(crate) actions: Arc<Actions>,
     /// Set when the deliveries are part of a node.
     pub(crate) automation: OnceLock<Automation>,
+    pub(crate) dispatcher: OnceLock<Weak<dyn Dispatcher>>,
     /// Set in a process without the worker role: the only action types that it claims.
     pub(crate) hosted_types: OnceLock<Vec<&'static str>>,
 }
@@ -114,8 +116,14 @@ impl Deliveries {
             instance,
             actions,
             automation: OnceLock::new(),
+            dispatcher: OnceLock::new(),
             hosted_types: OnceLock::new(),
         })))
+    }
+
+    /// Sets the dispatcher of calls. Their jobs wait while there is none.
+    pub fn set_dispatcher(&self, dispatcher: Weak<dyn Dispatcher>) {
+        self.0.dispatcher.get_or_init(|| dispatcher);
     }
 
     /// The rules of actions, for subsystems whose users write actions.
@@ -142,7 +150,9 @@ impl Deliveries {
     pub(crate) fn spawn_hosted_workers(&self, tasks: &Tasks) {
         let Some(automation) = self.0.automation.get() else { return };
         let kinds = [ActionKind::SendToAgent, ActionKind::CallContract].into_iter();
-        let types: Vec<_> = kinds.filter(|kind| automation.supports(*kind)).map(ActionKind::as_str).collect();
+        let mut types: Vec<_> =
+            kinds.filter(|kind| automation.supports(*kind)).map(ActionKind::as_str).collect();
+        types.extend(automation.hosted_agents().map(|_| AGENT_CALL));
         if !types.is_empty() {
             self.0.hosted_types.get_or_init(|| types);
             self.spawn_workers(tasks);

@@ -3,7 +3,7 @@
 //! A claim counts the attempt before anything is sent, so the evidence is already durable: a job had no effect only if each
 //! of its attempts has a row that rules one out. An attempt that a crash interrupted has no such row.
 
-use crate::outcome::FailureCode;
+use crate::outcome::{Failure, FailureCode, Fault};
 use crate::tables::{AttemptRecord, AttemptStatus};
 
 /// Failures that happen before a request is sent.
@@ -22,6 +22,16 @@ const UNSENT: [FailureCode; 9] = [
 /// Whether a receiver may have acted on any of a job's `attempts`, given the rows of its log.
 pub fn may_have_executed(attempts: u32, log: &[AttemptRecord]) -> bool {
     log.iter().filter(|attempt| had_no_effect(attempt)).count() < attempts as usize
+}
+
+/// Whether a failure shows that its attempt had no effect.
+pub(crate) fn rules_out_effect(failure: &Failure) -> bool {
+    UNSENT.contains(&failure.code)
+        || matches!(failure.answered.http_status, Some(400..500))
+        || matches!(
+            (failure.code, failure.fault),
+            (FailureCode::McpError, Fault::Refused) | (FailureCode::Program | FailureCode::Store, _)
+        )
 }
 
 fn had_no_effect(attempt: &AttemptRecord) -> bool {

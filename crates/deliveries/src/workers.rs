@@ -6,6 +6,7 @@
 //! same id.
 
 mod attempt;
+mod call;
 mod causal;
 mod cause;
 mod claimer;

@@ -10,6 +10,7 @@ mod compatibility;
 mod config;
 mod document;
 mod extent;
+mod input;
 mod judge;
 mod match_cost;
 mod metrics;
@@ -17,5 +18,6 @@ mod patterns;
 mod registry;
 
 pub use config::{Config, Mode};
+pub use input::InputSchema;
 pub use judge::Judged;
 pub use registry::{Fault, NewSchema, RegisterError, Registered, Registry, Verdict};

@@ -100,7 +100,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         85 "0085_used_features_min_75",
         86 "0086_exclude_unrecorded_use_min_75",
         88 "0088_shared_records_min_75",
-        89 "0089_continuity_min_75",
+        90 "0090_continuity_min_75",
     ],
 };
 

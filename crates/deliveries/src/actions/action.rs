@@ -23,12 +23,13 @@ use crate::channels::{
     DeliveryTiming, EmailAction, McpAction, NativeAction, NatsAction, NoticeAction, TelegramAction,
     WebhookAction,
 };
+use crate::dispatch::CALL_OWNER;
 use crate::outcome::{Failure, FailureCode};
 use crate::retry::later;
 use crate::tables::{JobRecord, NewJob};
 
 /// All words of the column `action_type`.
-pub(crate) const ACTION_TYPES: [&str; 12] = [
+pub(crate) const ACTION_TYPES: [&str; 13] = [
     "rest",
     "telegram",
     "slack",
@@ -41,6 +42,7 @@ pub(crate) const ACTION_TYPES: [&str; 12] = [
     "start_approval",
     "send_to_agent",
     "call_contract",
+    "named",
 ];
 
 /// Bytes of text of the lists and objects that templates get of an event that is too large as a tree. A byte of them takes up to
@@ -256,6 +258,32 @@ fn unreadable(error: &serde_json::Error) -> Failure {
 }
 
 impl AttemptInput {
+    /// The input of a call. Nothing replaces an argument, and the caller's content never passes for the node's.
+    pub(crate) fn of_call(job: &JobRecord, arguments: String, now: Timestamp) -> Self {
+        let added = vec![("_call_id".to_owned(), job.job_id.to_string())];
+        Self {
+            tenant_id: job.tenant_id,
+            job_id: job.job_id,
+            owner: job.owner,
+            event_id: job.event_id.to_string(),
+            is_node_event: false,
+            attempt: job.attempts,
+            source: Arc::new(EventSource {
+                tree_bytes: json_tree_bytes(arguments.as_bytes()),
+                event: arguments,
+                added,
+            }),
+            signed_event: None,
+            trace: None,
+            now,
+        }
+    }
+
+    /// A call requires every field that its templates read, and keeps the response.
+    pub(crate) fn is_call(&self) -> bool {
+        self.owner.kind == CALL_OWNER
+    }
+
     /// The input of an attempt at a job. Templates name the owner `KIND_id` and `KIND_name`.
     ///
     /// # Errors

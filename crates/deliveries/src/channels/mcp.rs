@@ -30,8 +30,9 @@ use super::programs::Programs;
 use super::webhook::{destination_of, plain_address};
 use crate::RequestView;
 use crate::actions::{AttemptInput, JsonTemplate, Renderer, Rendering, SettingsReader};
+use crate::dispatch::RESULT_BYTES_MAX;
 use crate::guard::{GuardedClient, not_sent};
-use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, snippet};
+use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, SNIPPET_BYTES_MAX, beginning};
 use crate::{FieldProblem, TemplateNames, retry};
 
 const KEYS: [&str; 8] = [
@@ -139,7 +140,7 @@ impl McpAction {
     ) -> Result<ReceiverAnswer, Failure> {
         let arguments = self.render(renderer, input).await?;
         match tokio::time::timeout(self.time_max, self.call(http, input, arguments)).await {
-            Ok(result) => judged(result?),
+            Ok(result) => judged(result?, if input.is_call() { RESULT_BYTES_MAX } else { SNIPPET_BYTES_MAX }),
             Err(_) => {
                 let problem = format!("no result within {} ms", self.time_max.as_millis());
                 Err(Failure::passing(FailureCode::Timeout, problem))
@@ -305,9 +306,9 @@ fn check_arguments(tree_bytes: usize) -> Result<(), Failure> {
 }
 
 /// The outcome of a tool's result.
-fn judged(result: CallToolResult) -> Result<ReceiverAnswer, Failure> {
+fn judged(result: CallToolResult, bytes_max: usize) -> Result<ReceiverAnswer, Failure> {
     let text = serde_json::to_vec(&result).unwrap_or_default();
-    let answered = ReceiverAnswer { http_status: None, response: snippet(&text) };
+    let answered = ReceiverAnswer { http_status: None, response: beginning(&text, bytes_max) };
     if result.is_error != Some(true) {
         return Ok(answered);
     }

@@ -18,8 +18,9 @@ use super::body::Body;
 use super::signature::{SECRETS_MAX, SigningSecret, signature};
 use super::timing::DeliveryTiming;
 use crate::actions::{AttemptInput, Fields, Renderer, Rendering, SettingsReader, Template};
+use crate::dispatch::RESULT_BYTES_MAX;
 use crate::guard::{GuardedClient, HttpRequest};
-use crate::outcome::{Failure, FailureCode, ReceiverAnswer};
+use crate::outcome::{Failure, FailureCode, ReceiverAnswer, beginning};
 use crate::{FieldProblem, TemplateNames};
 
 const KEYS: [&str; 14] = [
@@ -186,13 +187,18 @@ impl WebhookAction {
         input: &AttemptInput,
     ) -> Result<ReceiverAnswer, Failure> {
         let request = self.request(renderer, input).await?;
-        let answer = http.send(request).await?;
+        let for_call = input.is_call().then(|| http.with_body_limits(RESULT_BYTES_MAX, self.time_max));
+        let answer = for_call.as_ref().unwrap_or(http).send(request).await?;
+        let mut answered = answer.answered();
+        if input.is_call() {
+            answered.response = beginning(&answer.body, RESULT_BYTES_MAX);
+        }
         let status = answer.status.as_u16();
         let is_expected = match self.expected.as_slice() {
             [] => answer.status.is_success(),
             expected => expected.contains(&status),
         };
-        if is_expected { Ok(answer.answered()) } else { Err(answer.failure(input.now)) }
+        if is_expected { Ok(answered) } else { Err(Failure { answered, ..answer.failure(input.now) }) }
     }
 
     fn sign(&self, headers: &mut HeaderMap, input: &AttemptInput, body: &[u8]) {

@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::{JobOwner, JobOwners, OwnerKind, OwnerRecord};
 use crate::actions::{Actions, ReadyAction};
-use crate::tables::BreakerSettings;
+use crate::dispatch::CALL_OWNER;
+use crate::tables::{BreakerSettings, NewJob};
 
 /// Owners of one kind that are kept at most; then all are dropped.
 const KEPT_MAX: usize = 10_000;
@@ -30,8 +31,12 @@ pub(crate) struct ReadyOwner {
 }
 
 impl ReadyOwner {
-    pub(crate) fn action(&self, action_id: Uuid) -> Option<&ReadyAction> {
-        self.actions.get(&action_id)
+    pub(crate) fn action(&self, job: &NewJob) -> Option<&ReadyAction> {
+        if job.owner.kind == CALL_OWNER {
+            self.actions.values().next()
+        } else {
+            self.actions.get(&job.action_id)
+        }
     }
 
     fn expressions_bytes(&self) -> usize {

@@ -156,16 +156,12 @@ pub async fn requeue(
     redelivers: bool,
     now: Timestamp,
 ) -> Result<Vec<Uuid>, StoreError> {
-    let revive = format!(
-        "UPDATE action_jobs SET state = 'waiting', ready = true, handed_over = false, due_at = $2, attempts_before = attempts,
-             ended_at = NULL, barred_since = NULL, unfinished = 0 WHERE job_id = $1 AND state IN ({ENDED}) RETURNING 1"
-    );
     let requeued = engine.transact(move |tx| {
         Box::pin(async move {
             lock_tags(tx, &jobs).await?;
             let (mut ids, mut ordered, mut queues) = (Vec::new(), Vec::new(), HashSet::new());
             for job in &jobs {
-                if redelivers && run(tx, &revive, &[Bind::Id(job.job_id), Bind::Time(now)]).await? == 0 {
+                if redelivers && !revive(tx, job.job_id, now).await? {
                     continue;
                 }
                 ids.push(job.job_id);
@@ -188,6 +184,28 @@ pub async fn requeue(
         })
     });
     requeued.await
+}
+
+/// Makes an ended job wait again. Returns false for any other.
+///
+/// # Errors
+/// The store cannot be written.
+pub async fn revive(tx: &mut Tx<'_>, job_id: Uuid, now: Timestamp) -> Result<bool, Failure> {
+    let sql = format!(
+        "UPDATE action_jobs SET state = 'waiting', ready = true, handed_over = false, due_at = $2, attempts_before = attempts,
+             ended_at = NULL, barred_since = NULL, unfinished = 0 WHERE job_id = $1 AND state IN ({ENDED}) RETURNING 1"
+    );
+    Ok(run(tx, &sql, &[Bind::Id(job_id), Bind::Time(now)]).await? > 0)
+}
+
+/// Cancels the waiting job or dead letter of a call that has ended.
+///
+/// # Errors
+/// The store cannot be written.
+pub async fn withdraw(tx: &mut Tx<'_>, job_id: Uuid, now: Timestamp) -> Result<(), Failure> {
+    const SQL: &str = "UPDATE action_jobs SET state = 'cancelled', ready = false, handed_over = false, ended_at = $2,
+        last_error = 'CALL_ENDED: see `bowline calls show`' WHERE job_id = $1 AND state IN ('waiting', 'dead')";
+    run(tx, SQL, &[Bind::Id(job_id), Bind::Time(now)]).await.map(drop)
 }
 
 /// Restores the order of matching in a queue. A job that a worker may already have stays first.

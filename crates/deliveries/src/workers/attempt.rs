@@ -14,6 +14,7 @@ use bowline_types::{EventId, TenantId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::call::CallAttempt;
 use super::causal::{self, CausalAttempt};
 use super::cause;
 use super::claimer::Claimer;
@@ -22,6 +23,7 @@ use super::conclusion::{Attempt, Conclusion, ReturnReason, bar, cancel, conclude
 use super::unable::UnableActions;
 use crate::actions::{AttemptInput, ReadyAction};
 use crate::breakers::{BreakerDecision, Breakers, Passage};
+use crate::dispatch::CALL_OWNER;
 use crate::outcome::{Failure, FailureCode, Fault, Outcome};
 use crate::owners::{JobOwner, OwnerCache, ReadyOwner};
 use crate::service::DeliveryContext;
@@ -142,9 +144,9 @@ impl AttemptRunner {
             let now = self.context.clock.now();
             return Err(Box::new(give_back(&job, DISABLED_PAUSE, ReturnReason::Disabled, now)));
         }
-        let action = ready.action(action_id).cloned();
+        let action = ready.action(&job).cloned();
         let for_others = action.as_ref().and_then(|action| match action {
-            Ok(action) => causal::unavailable(&self.context, action),
+            Ok(action) => causal::unavailable(&self.context, &job, action),
             Err(failure) => (failure.code == FailureCode::SecretsUnreadable).then(|| failure.clone()),
         });
         if let Some(failure) = &for_others {
@@ -159,7 +161,9 @@ impl AttemptRunner {
         }
         match action {
             Some(Ok(action))
-                if action.kind.native().map(|native| native.kind) != ActionKind::parse(&job.action_type) =>
+                if owner.kind != CALL_OWNER
+                    && action.kind.native().map(|native| native.kind)
+                        != ActionKind::parse(&job.action_type) =>
             {
                 Err(Box::new(cancel(&job, "the action was replaced by one of another type".to_owned())))
             }
@@ -231,7 +235,7 @@ impl AttemptRunner {
     /// Whether the job's owner or action was disabled or deleted since the claim. Such a job returns to the queue.
     async fn is_stopped(&self, job: &PreparedJob) -> bool {
         let is_active = |ready: &ReadyOwner| {
-            let action = ready.action(job.claimed.action_id);
+            let action = ready.action(&job.claimed);
             ready.is_enabled
                 && action.is_some_and(|action| action.as_ref().ok().is_none_or(|action| action.is_enabled))
         };
@@ -355,20 +359,37 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         || runner.has_lost(&job).await
         || (job.claimed.is_unfinished && !begin_unfinished(&runner, &job).await)
     {
-        // Nothing is tried, so that another job may try the breakers out.
-        let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
-        if let Err(error) = runner.breakers.return_probes(probes).await {
-            tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
-        }
-        return;
+        return return_probes(&runner, keys).await;
     }
     let (began, since) = (clock.now(), Instant::now());
-    let mut outcome = attempt(&runner, &job, event, began).await;
+    let mut outcome = match &job.action {
+        Ok(action) if job.owner.kind == CALL_OWNER => {
+            match CallAttempt::begin(&runner.context, &job.claimed).await {
+                Ok(call) => {
+                    Box::pin(call.run(&runner.context, &job.claimed, action, action.kind.time_max() + SLACK))
+                        .await
+                }
+                Err(conclusion) => {
+                    runner.report(*conclusion).await;
+                    return return_probes(&runner, keys).await;
+                }
+            }
+        }
+        _ => attempt(&runner, &job, event, began).await,
+    };
     let took = since.elapsed();
     if let Outcome::Failed(failure) = &mut outcome {
         runner.disable_if_gone(&job, failure).await;
     }
     runner.conclude(&job, outcome, began, took).await;
+}
+
+/// Nothing is tried, so that another job may try the breakers out.
+async fn return_probes(runner: &AttemptRunner, keys: [BreakerKey; 2]) {
+    let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
+    if let Err(error) = runner.breakers.return_probes(probes).await {
+        tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
+    }
 }
 
 /// Writes down that a job is begun on which a process may have ended: if this one ends too, the job is set aside. Without

@@ -8,6 +8,7 @@ use bowline_types::EventId;
 use serde_json::{Value, json};
 
 use crate::actions::{Action, AttemptInput};
+use crate::dispatch::AGENT_CALL;
 use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
 use crate::service::DeliveryContext;
 use crate::tables::JobRecord;
@@ -22,7 +23,14 @@ pub(super) struct CausalAttempt<'a> {
 }
 
 /// Why this process must leave an action's jobs to other workers.
-pub(super) fn unavailable(context: &DeliveryContext, action: &Action) -> Option<Failure> {
+pub(super) fn unavailable(context: &DeliveryContext, job: &JobRecord, action: &Action) -> Option<Failure> {
+    if job.action_type == AGENT_CALL && context.automation.get().and_then(Automation::hosted_agents).is_none()
+    {
+        return Some(Failure::of_action(
+            FailureCode::ActionUnavailable,
+            "an agent's call runs only in a process that hosts agents",
+        ));
+    }
     let kind = action.kind.native()?.kind;
     let is_supported = context.automation.get().is_some_and(|automation| automation.supports(kind));
     (!is_supported).then(|| Failure::of_action(FailureCode::ActionUnavailable, kind.unsupported()))

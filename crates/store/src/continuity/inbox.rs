@@ -44,7 +44,7 @@ pub async fn fill_sqlite(path: PathBuf, ledger: &Ledger) -> Result<(), StoreErro
     let filled = ledger.run(move |source| {
         let mut connection = rusqlite::Connection::open(&path)?;
         let transaction = connection.transaction()?;
-        transaction.execute_batch(include_str!("../migrations/sqlite/0089_continuity_min_75.sql"))?;
+        transaction.execute_batch(include_str!("../migrations/sqlite/0090_continuity_min_75.sql"))?;
         for kind in sqlite::kinds(source)? {
             let mut after = String::new();
             while let Some(entries) = advance(sqlite::page(source, &kind, &after)?, &mut after) {
@@ -61,7 +61,7 @@ pub async fn fill_sqlite(path: PathBuf, ledger: &Ledger) -> Result<(), StoreErro
 /// Adds a whole ledger within a restore's transaction.
 pub async fn fill_postgres(restore: &mut PostgresRestore, ledger: &Ledger) -> Result<(), StoreError> {
     let connection = restore.snapshot().client();
-    let create = sqlx::raw_sql(include_str!("../migrations/postgres/0089_continuity_min_75.sql"));
+    let create = sqlx::raw_sql(include_str!("../migrations/postgres/0090_continuity_min_75.sql"));
     create.execute(&mut *connection).await.map_err(|error| refuse(&error))?;
     for kind in ledger.run(|source| Ok(sqlite::kinds(source)?)).await? {
         let mut after = String::new();

@@ -23,7 +23,7 @@ pub use self::server::{EpochLock, Replication, Server, ServerIdentity, lock, rep
 use crate::{ChangeKind, Engine, LineStore};
 
 /// The migration that creates the tables.
-pub const SINCE: i64 = 89;
+pub const SINCE: i64 = 90;
 
 /// Raised when an epoch begins after a loss. A process that started before that cannot append.
 pub const FENCE: ChangeKind = ChangeKind::new("rewinds");

@@ -18,7 +18,7 @@ pub struct Release {
 
 const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
 const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
-const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 89 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 90 };
 
 impl Release {
     /// This build.
@@ -94,6 +94,10 @@ impl Feature {
     pub const IMPORT_MARKS: Self = Self { name: "import_marks", since: Release::CURRENT };
     /// Payments that are named after an EVM log's position. Version 0.3.0 would pay again for a log that is mined again.
     pub const LOG_PAYMENTS: Self = Self { name: "log_payments", since: Release::CURRENT };
+    /// Named actions, their calls and their settings. Version 0.3.0 would let a call's approval be edited.
+    pub const NAMED_ACTIONS: Self = Self { name: "named_actions", since: Release::CURRENT };
+    /// Cancelled stories, and clients' events that join a story.
+    pub const STORY_CONTROL: Self = Self { name: "story_control", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

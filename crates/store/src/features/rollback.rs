@@ -17,7 +17,7 @@ use crate::{Schema, StoreError, TxConnection};
 /// Acknowledged work that releases without the migration would never finish.
 const UNFINISHED: [(i64, &str); 3] = [
     (
-        89,
+        90,
         r#"SELECT 'rewinds that are not accepted yet', count(*) FROM log_epochs
             WHERE number = (SELECT max(number) FROM log_epochs) AND details LIKE '%"stage":"halted"%'"#,
     ),

@@ -1,0 +1,319 @@
+//! The contracts between named actions and the subsystems that call, approve and report them.
+//!
+//! Authorization of a caller happens behind [`Calls`], so no entry point can skip it.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{AgentId, EventId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use crate::{ActionError, CausedBy, Initiator, Provenance};
+
+/// The [`Initiator::kind`] of a client that calls a named action.
+pub const CLIENT_INITIATOR: &str = "client";
+/// The [`Initiator::kind`] of a named action that executes a call, and the owner kind of its jobs.
+pub const ACTION_INITIATOR: &str = "action";
+
+/// A request to call a named action.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CallRequest {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// The action's name.
+    pub action: String,
+    /// Such as `agent:support`, or the result of [`client_caller`].
+    pub caller: String,
+    /// The idempotency key.
+    pub key: String,
+    /// The arguments.
+    pub arguments: Map<String, Value>,
+    /// The result of [`crate::Journal::trace`].
+    pub provenance: Provenance,
+}
+
+/// The state of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CallState {
+    /// A person has yet to decide.
+    AwaitingApproval,
+    /// It is queued or in backoff.
+    Waiting,
+    /// It is in flight.
+    Running,
+    /// It took effect.
+    Succeeded,
+    /// It had no effect, and can be retried.
+    Failed,
+    /// It was not approved.
+    Rejected,
+    /// It had no effect, and never will.
+    Cancelled,
+    /// It may have taken effect.
+    Unknown,
+}
+
+/// A call, as every entry point returns it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Call {
+    /// Also the receiver's idempotency key.
+    pub id: Uuid,
+    /// The action's name.
+    pub action: String,
+    /// Who called.
+    pub caller: String,
+    /// The state.
+    pub state: CallState,
+    /// Its `action.requested`.
+    pub event_id: EventId,
+    /// The first event of its story.
+    pub story_id: EventId,
+    /// Its approval request, if it needs one.
+    pub approval_id: Option<Uuid>,
+    /// Null in lists and after an erasure.
+    pub arguments: Option<Map<String, Value>>,
+    /// The receiver's response. Null in lists and after an erasure.
+    pub result: Option<Value>,
+    /// The status of that response.
+    pub http_status: Option<u16>,
+    /// Why it did not succeed, or why it is waiting.
+    pub error: Option<CallProblem>,
+    /// The attempts that have passed dispatch.
+    pub attempts: u32,
+    /// When it was accepted.
+    pub created_at: Timestamp,
+    /// When it last changed.
+    pub updated_at: Timestamp,
+}
+
+/// Why a call did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallProblem {
+    /// A stable code, such as `REJECTED` or `HTTP_STATUS`.
+    pub code: String,
+    /// The cause, or the reviewer's reason.
+    pub message: String,
+}
+
+/// Why a request was not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum CallError {
+    /// A field is invalid.
+    #[error("{field}: {problem}")]
+    Invalid {
+        /// Its path.
+        field: String,
+        /// What is wrong.
+        problem: String,
+    },
+    /// There is no such action or call.
+    #[error("{0}")]
+    NotFound(String),
+    /// The caller is not permitted.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The key was used with other arguments.
+    #[error("{0}")]
+    KeyReused(String),
+    /// The caller has too many open calls.
+    #[error("{0}")]
+    Quota(String),
+    /// The request may have been accepted. Repeat it.
+    #[error("{0}")]
+    Interrupted(String),
+}
+
+/// An action as its callers see it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CallableAction {
+    /// The name.
+    pub name: String,
+    /// What it does.
+    pub description: Option<String>,
+    /// The JSON Schema of its arguments.
+    pub input_schema: Option<Map<String, Value>>,
+}
+
+/// Selects calls, newest first.
+#[derive(Debug, Clone, Default)]
+pub struct CallFilter {
+    /// Any state if empty.
+    pub states: Vec<CallState>,
+    /// Only this story's.
+    pub story_id: Option<EventId>,
+    /// Only this action's.
+    pub action: Option<String>,
+    /// The creation time and ID of the previous page's last call.
+    pub before: Option<(Timestamp, Uuid)>,
+    /// The size of the page.
+    pub limit: usize,
+}
+
+/// Named actions and their calls.
+#[async_trait]
+pub trait Calls: Send + Sync {
+    /// Accepts a call durably, or returns the one that has its key.
+    async fn call(&self, request: CallRequest) -> Result<Call, CallError>;
+
+    /// A call, as soon as it has ended or `wait` has passed.
+    async fn get(&self, tenant_id: TenantId, id: Uuid, wait: Duration) -> Result<Call, CallError>;
+
+    /// Calls without their arguments and results.
+    async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError>;
+
+    /// Prevents further attempts. The call stays `running` while one is in flight. One that cannot be cancelled is unchanged.
+    async fn cancel(&self, tenant_id: TenantId, id: Uuid, reason: &str) -> Result<Call, CallError>;
+
+    /// Requeues a failed call, or an unknown one of an idempotent action.
+    async fn retry(&self, tenant_id: TenantId, id: Uuid) -> Result<Call, CallError>;
+
+    /// The actions that list a caller, by name.
+    async fn callable(&self, tenant_id: TenantId, caller: &str) -> Result<Vec<CallableAction>, CallError>;
+
+    /// Continues a call whose approval has an outcome event. It MUST be idempotent.
+    async fn approval_ended(&self, tenant_id: TenantId, id: Uuid) -> Result<(), CallError>;
+
+    /// Whether triggers and agents may call contracts without a named action.
+    async fn allows_inline_contract_calls(&self, tenant_id: TenantId) -> Result<bool, StoreError>;
+}
+
+/// The approval request of a call.
+#[derive(Debug, Clone)]
+pub struct CallApproval {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// The request's ID.
+    pub id: Uuid,
+    /// The workflow's name or ID.
+    pub workflow: String,
+    /// The title.
+    pub title: String,
+    /// The data.
+    pub data: Value,
+}
+
+/// Approval requests, on behalf of the node.
+#[async_trait]
+pub trait Approvals: Send + Sync {
+    /// Checks that a request can be started, and that a person could approve it. It writes nothing.
+    async fn check(&self, approval: &CallApproval) -> Result<(), CallError>;
+
+    /// Starts and submits a request, once.
+    async fn start(&self, approval: &CallApproval, caused_by: &CausedBy) -> Result<(), ActionError>;
+
+    /// Cancels any request. Returns false if it has ended or does not exist.
+    async fn cancel(&self, tenant_id: TenantId, id: Uuid, reason: &str) -> Result<bool, ActionError>;
+}
+
+/// Whether a hosted agent's calls may be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AgentStanding {
+    /// They may.
+    Active,
+    /// They wait: it is stopped, or this node cannot tell.
+    Stopped,
+    /// They are cancelled.
+    Removed,
+}
+
+/// The hosted agents, in a process that has them.
+#[async_trait]
+pub trait HostedAgents: Send + Sync {
+    /// It MUST NOT be [`AgentStanding::Active`] after a stop or a removal was acknowledged.
+    async fn standing(&self, tenant_id: TenantId, agent_id: AgentId) -> AgentStanding;
+}
+
+/// The finality of indexed EVM chains.
+#[async_trait]
+pub trait EvmFinality: Send + Sync {
+    /// Why an event's block is not known to be final. `None` if it is, or if the event is not of a chain that reports finality.
+    async fn obstacle(&self, event: &StoredEvent) -> Option<String>;
+}
+
+/// A client's identity in `callers`, and its initiator. `credential` names the API key or person.
+pub fn client_caller(agent_id: Option<AgentId>, credential: String) -> (String, Initiator) {
+    let caller = agent_id.map_or_else(|| "client:unbound".to_owned(), |id| format!("client:{id}"));
+    let id = agent_id.map_or(Uuid::nil(), |id| id.uuid());
+    (caller, Initiator { kind: CLIENT_INITIATOR.to_owned(), id, name: credential })
+}
+
+/// The ID of the call with this key.
+pub fn call_id(tenant_id: TenantId, action: &str, caller: &str, key: &str) -> Uuid {
+    // A delivery's ID is unique, and must name the same call after its trigger is renamed or edited.
+    let (action, caller) = if caller.starts_with("trigger:") { ("", "trigger") } else { (action, caller) };
+    Uuid::new_v5(&tenant_id.uuid(), serde_json::json!(["call", action, caller, key]).to_string().as_bytes())
+}
+
+impl CallState {
+    /// Every state.
+    pub const ALL: [Self; 8] = [
+        Self::AwaitingApproval,
+        Self::Waiting,
+        Self::Running,
+        Self::Succeeded,
+        Self::Failed,
+        Self::Rejected,
+        Self::Cancelled,
+        Self::Unknown,
+    ];
+
+    /// The name in responses and tables.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::AwaitingApproval => "awaiting_approval",
+            Self::Waiting => "waiting",
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+            Self::Cancelled => "cancelled",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// Whether the call has not ended.
+    pub const fn is_open(self) -> bool {
+        matches!(self, Self::AwaitingApproval | Self::Waiting | Self::Running)
+    }
+}
+
+impl CallProblem {
+    /// A problem with this code.
+    pub fn new(code: &str, message: impl Into<String>) -> Self {
+        Self { code: code.to_owned(), message: message.into() }
+    }
+}
+
+impl CallError {
+    /// [`Self::Invalid`].
+    pub fn invalid(field: impl Into<String>, problem: impl ToString) -> Self {
+        Self::Invalid { field: field.into(), problem: problem.to_string() }
+    }
+}
+
+impl From<StoreError> for CallError {
+    fn from(error: StoreError) -> Self {
+        ActionError::from(error).into()
+    }
+}
+
+impl From<ActionError> for CallError {
+    fn from(error: ActionError) -> Self {
+        // A database's message goes only to the log.
+        tracing::warn!(component = "actions", %error, "An operation on a call was interrupted");
+        Self::Interrupted("the operation was interrupted; repeat it, or see the node's log".to_owned())
+    }
+}
+
+impl From<CallError> for ActionError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Interrupted(problem) | CallError::Quota(problem) => Self::Interrupted(problem),
+            other => Self::Rejected(other.to_string()),
+        }
+    }
+}

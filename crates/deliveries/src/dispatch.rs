@@ -1,0 +1,96 @@
+//! The contract between workers and the calls of named actions.
+//!
+//! A call's job only schedules attempts and has no arguments. Every attempt needs the dispatcher's permit, so a redelivered,
+//! reclaimed or forged job sends nothing by itself.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_causation::Provenance;
+use bowline_causation::calls::{ACTION_INITIATOR, CallError, CallProblem, CallState};
+use serde::{Deserialize, Serialize};
+
+use crate::OwnerKind;
+use crate::tables::ClaimedJob;
+
+/// The owner kind of calls' jobs. Each owner has one action.
+pub const CALL_OWNER: OwnerKind = OwnerKind::new(ACTION_INITIATOR);
+
+/// The action type of a hosted agent's call. Only a process with agents knows whether that agent is stopped.
+pub const AGENT_CALL: &str = "agent_call";
+
+/// The part of a response that a call keeps.
+pub const RESULT_BYTES_MAX: usize = 256 << 10;
+
+/// Decides each attempt at a call, and records its end.
+#[async_trait]
+pub trait Dispatcher: Debug + Send + Sync {
+    /// Before it returns a permit, it MUST durably record that the call may have been sent.
+    async fn begin(&self, job: &ClaimedJob) -> Result<Dispatch, CallError>;
+
+    /// Returns the call's new state. It MUST be idempotent.
+    async fn finish(&self, job: &ClaimedJob, end: &AttemptEnd) -> Result<CallState, CallError>;
+}
+
+/// What a worker does with a call's job.
+#[derive(Debug)]
+pub enum Dispatch {
+    /// Make one attempt.
+    Send(Box<Permit>),
+    /// Ask again later.
+    Wait(Duration, CallProblem),
+    /// End the job, because the call has this state.
+    Ended(CallState),
+}
+
+/// The permission for one attempt.
+#[derive(Debug)]
+pub struct Permit {
+    /// A JSON object.
+    pub arguments: String,
+    /// For the event of a native action.
+    pub provenance: Provenance,
+}
+
+/// How an attempt ended.
+#[derive(Debug, Clone)]
+pub enum AttemptEnd {
+    /// The call took effect.
+    Succeeded(Response),
+    /// It was rate limited, or a native action is in progress.
+    Postponed,
+    /// It failed.
+    Failed {
+        /// Why.
+        problem: CallProblem,
+        /// What the receiver sent.
+        response: Response,
+        /// Whether it may have acted.
+        effect: Effect,
+        /// Whether the failure is transient and attempts remain.
+        is_retryable: bool,
+    },
+}
+
+/// What a failure shows about the call's effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// This attempt may have taken effect.
+    Possible,
+    /// This attempt did not.
+    NotThisAttempt,
+    /// No attempt did.
+    Never,
+}
+
+/// A receiver's response, with the action's secrets masked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Response {
+    /// The receiver's host and port, or the native action.
+    pub destination: Option<String>,
+    /// The HTTP status.
+    pub http_status: Option<u16>,
+    /// The body. It is text, because a signature cannot cover every JSON number.
+    pub result: Option<String>,
+}

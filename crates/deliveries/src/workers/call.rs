@@ -1,0 +1,140 @@
+//! Attempts at the calls of named actions.
+//!
+//! The call's end is recorded before the job's, so a crash in between repeats nothing. Responses go only to the
+//! call, where an erasure finds them.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bowline_causation::calls::{CallProblem, CallState};
+use bowline_causation::{ActionError, ActionRequest};
+use bowline_types::EventId;
+
+use super::attempt::BUSY_PAUSE;
+use super::conclusion::{Conclusion, ReturnReason, cancel, give_back};
+use crate::actions::{Action, AttemptInput};
+use crate::dispatch::{AttemptEnd, Dispatch, Dispatcher, Effect, Permit, Response};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
+use crate::service::DeliveryContext;
+use crate::tables::{ClaimedJob, JobEnd};
+use crate::uncertainty::rules_out_effect;
+
+/// Tries to record an attempt's end, one per second, so that a failover does not lose the response.
+const RECORDINGS_MAX: usize = 60;
+
+pub(super) struct CallAttempt {
+    dispatcher: Arc<dyn Dispatcher>,
+    permit: Box<Permit>,
+}
+
+impl CallAttempt {
+    /// Asks for the permit. Without one, returns how the claim ends.
+    pub(super) async fn begin(context: &DeliveryContext, job: &ClaimedJob) -> Result<Self, Box<Conclusion>> {
+        let postpone = |wait| Box::new(give_back(job, wait, ReturnReason::Busy, context.clock.now()));
+        let dispatcher =
+            context.dispatcher.get().and_then(Weak::upgrade).ok_or_else(|| postpone(BUSY_PAUSE))?;
+        match dispatcher.begin(job).await {
+            Ok(Dispatch::Send(permit)) => Ok(Self { dispatcher, permit }),
+            Ok(Dispatch::Wait(wait, CallProblem { code, message })) => {
+                let mut waiting = postpone(wait);
+                waiting.report.error = Some(format!("{code}: {message}"));
+                Err(waiting)
+            }
+            Ok(Dispatch::Ended(state)) => {
+                let mut ended = cancel(job, format!("CALL_ENDED: the call's state is `{}`", state.as_str()));
+                match state {
+                    CallState::Succeeded => ended.report.end = JobEnd::Succeeded,
+                    CallState::Failed | CallState::Unknown => ended.report.end = JobEnd::Dead,
+                    _ => {}
+                }
+                Err(Box::new(ended))
+            }
+            Err(error) => {
+                let mut waiting = postpone(BUSY_PAUSE);
+                waiting.report.error = Some(format!("ACTION_INTERRUPTED: {error}"));
+                Err(waiting)
+            }
+        }
+    }
+
+    pub(super) async fn run(
+        self,
+        context: &DeliveryContext,
+        job: &ClaimedJob,
+        action: &Action,
+        time_max: Duration,
+    ) -> Outcome {
+        let sent = tokio::time::timeout(time_max, Box::pin(self.send(context, job, action))).await;
+        let outcome = sent.unwrap_or_else(|_| {
+            Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish"))
+        });
+        let has_attempts = job.attempts.saturating_sub(job.attempts_before)
+            < action.attempts_max.unwrap_or(context.config.attempts());
+        let end = attempt_end(&outcome, action, has_attempts);
+        for _ in 0..RECORDINGS_MAX {
+            match self.dispatcher.finish(job, &end).await {
+                Ok(state) => return job_outcome(outcome, state),
+                Err(_) => tokio::time::sleep(BUSY_PAUSE).await,
+            }
+        }
+        ActionError::Interrupted("the attempt was made, but its outcome cannot be recorded".to_owned()).into()
+    }
+
+    async fn send(&self, context: &DeliveryContext, job: &ClaimedJob, action: &Action) -> Outcome {
+        let input = AttemptInput::of_call(job, self.permit.arguments.clone(), context.clock.now());
+        let Some(native) = action.kind.native() else { return context.actions.deliver(action, &input).await };
+        let Some(automation) = context.automation.get() else {
+            return ActionError::Interrupted(native.kind.unsupported()).into();
+        };
+        let arguments = match native.arguments(&context.actions.renderer, &input).await {
+            Ok(arguments) => arguments,
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let provenance = self.permit.provenance.clone();
+        let request =
+            ActionRequest { tenant_id: job.tenant_id, key: EventId::new(job.job_id), provenance, arguments };
+        automation.perform(native.kind, &request).await.map_or_else(Outcome::from, |result| {
+            Outcome::Delivered(ReceiverAnswer { http_status: None, response: Some(result.to_string()) })
+        })
+    }
+}
+
+fn attempt_end(outcome: &Outcome, action: &Action, has_attempts: bool) -> AttemptEnd {
+    let response = |answer: &ReceiverAnswer| Response {
+        destination: Some(action.destination.clone()),
+        http_status: answer.http_status,
+        result: answer.response.clone(),
+    };
+    match outcome {
+        Outcome::Delivered(answer) => AttemptEnd::Succeeded(response(answer)),
+        Outcome::RateLimited(_) => AttemptEnd::Postponed,
+        Outcome::Failed(failure) => AttemptEnd::Failed {
+            problem: CallProblem::new(failure.code.as_str(), format!("{:.2000}", failure.message)),
+            response: response(&failure.answered),
+            effect: match failure.code {
+                // A native action would have returned the result of an earlier attempt.
+                FailureCode::ActionRejected | FailureCode::SpendingLimit => Effect::Never,
+                _ if rules_out_effect(failure) => Effect::NotThisAttempt,
+                _ => Effect::Possible,
+            },
+            is_retryable: has_attempts && matches!(failure.fault, Fault::Passing { .. }),
+        },
+    }
+}
+
+fn job_outcome(outcome: Outcome, state: CallState) -> Outcome {
+    let status = |answer: ReceiverAnswer| ReceiverAnswer { response: None, ..answer };
+    match outcome {
+        Outcome::Delivered(answer) => Outcome::Delivered(status(answer)),
+        Outcome::RateLimited(_) => outcome,
+        // The next dispatch ends the job without a dead letter.
+        Outcome::Failed(_) if state == CallState::Cancelled => Outcome::RateLimited(Duration::ZERO),
+        // One caller's rejected arguments must not open a circuit breaker for the others.
+        Outcome::Failed(failure) => Outcome::Failed(Failure {
+            message: if state.is_open() { failure.message } else { "see `bowline calls show`".to_owned() },
+            fault: if state.is_open() { failure.fault } else { Fault::Event },
+            answered: status(failure.answered),
+            ..failure
+        }),
+    }
+}
