@@ -28,7 +28,7 @@ pub(crate) struct OutcomeEvent {
     outcome: Outcome,
     status: String,
     title: String,
-    data: Value,
+    pub(crate) data: Value,
     documents: BTreeMap<String, Document>,
     requester: Named,
     workflow_id: Uuid,

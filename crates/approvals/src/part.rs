@@ -347,8 +347,10 @@ impl Part for ApprovalsPart {
 }
 
 fn register_action(desk: Desk, automation: &Automation) {
-    let handler = StartApproval { desk, journal: automation.journal().clone() };
-    automation.register(ActionKind::StartApproval, Arc::new(handler));
+    desk.connect(automation);
+    let handler = Arc::new(StartApproval { desk, journal: automation.journal().clone() });
+    automation.register_approvals(Arc::clone(&handler) as _);
+    automation.register(ActionKind::StartApproval, handler);
 }
 
 /// A task that ends with the shutdown alone, and has no error.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use bowline_causation::call::bound_call;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -49,7 +50,12 @@ impl Caller {
     }
 
     pub(crate) fn authorize(&self, instance: &Instance, action: &Action) -> Result<(), Objection> {
+        let is_of_call = bound_call(instance.id, &instance.data).is_some();
         let (is_allowed, who) = match action {
+            Action::Change { .. } | Action::Resubmit { .. } if is_of_call => {
+                (false, "a new call of the action")
+            }
+            Action::Document { .. } if is_of_call && self.is_machine() => (false, "a person"),
             Action::Reassign { .. } | Action::Cancel { .. } => (self.is_admin(), "an administrator"),
             Action::Assign { .. } | Action::AssignRole { .. } if instance.outcome().is_none() => {
                 // Being asked to review a draft does not permit sharing it.
@@ -83,6 +89,14 @@ impl Caller {
         to_state: u8,
     ) -> Result<BTreeSet<usize>, Objection> {
         let rules = instance.check_new_vote(&self.actor, voter, to_state)?;
+        if self.is_machine() && bound_call(instance.id, &instance.data).is_some() {
+            let is_submission = instance.version == 1
+                && self.actor.name == instance.requester.name
+                && instance.analysis().outcome(to_state).is_none();
+            if !is_submission {
+                return Err(Objection::RestrictedTo("a person"));
+            }
+        }
         let is_other_key = self.is_machine() && !self.is_admin() && !instance.is_requested_by(&self.actor);
         if is_other_key
             && rules.iter().any(|index| instance.is_own_step(&instance.definition.transitions[*index], voter))

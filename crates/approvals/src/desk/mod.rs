@@ -6,6 +6,7 @@
 
 mod acts;
 mod blocked;
+mod calls;
 mod carry;
 mod countersigned;
 mod delegations;
@@ -106,6 +107,8 @@ struct Inner {
     archive: Option<Arc<dyn DocumentArchive>>,
     /// The rules of actions that carry messages; none in a node without deliveries.
     action_rules: OnceLock<Arc<dyn ActionRules>>,
+    /// Set within a node.
+    automation: OnceLock<bowline_causation::Automation>,
     config: Config,
 }
 
@@ -153,6 +156,7 @@ impl Desk {
             people_locks: people_lock::PeopleLocks::default(),
             archive,
             action_rules: OnceLock::new(),
+            automation: OnceLock::new(),
             line,
             config,
         }))

@@ -44,8 +44,11 @@ impl ActionHandler for StartApproval {
             Some(instance) => instance,
             None => {
                 let Arguments { workflow, title, data } = parse_arguments(&request.arguments)?;
+                // The list is a projection, which may lag.
+                let missing =
+                    || ActionError::Interrupted(format!("no published workflow is named `{workflow}`"));
                 let new = NewInstance {
-                    workflow_id: self.workflow_id(tenant_id, &workflow).await?,
+                    workflow_id: self.workflow_id(tenant_id, &workflow).await?.ok_or_else(missing)?,
                     title,
                     data: data.into(),
                 };
@@ -61,28 +64,34 @@ impl ActionHandler for StartApproval {
 }
 
 impl StartApproval {
-    async fn workflow_id(&self, tenant_id: TenantId, workflow: &str) -> Result<Uuid, ActionError> {
+    pub(super) async fn workflow_id(
+        &self,
+        tenant_id: TenantId,
+        workflow: &str,
+    ) -> Result<Option<Uuid>, ActionError> {
         if let Ok(id) = workflow.parse() {
-            return Ok(id);
+            return Ok(Some(id));
         }
         match self.desk.workflows_named(tenant_id, workflow).await?.as_slice() {
-            [(id, _)] => Ok(*id),
-            // The list is a projection, which may lag.
-            [] => Err(ActionError::Interrupted(format!("no published workflow is named `{workflow}`"))),
+            [(id, _)] => Ok(Some(*id)),
+            [] => Ok(None),
             _ => Err(ActionError::Rejected(format!("several workflows are named `{workflow}`; use an ID"))),
         }
     }
 
-    async fn submit(&self, caller: &Caller, instance: Instance) -> Result<Instance, Refusal> {
-        let mut allowed = caller.allowed(&instance);
-        allowed.retain(|transition| transition.intent == Intent::Submit && transition.outcome.is_none());
-        match allowed.as_slice() {
-            [only] if instance.version == 1 => {
-                let action = Action::Transition { to_state: only.to_state, comment: None };
-                self.desk.act_at(caller, instance.id, action, Some(1)).await
-            }
-            _ => Ok(instance),
-        }
+    pub(super) async fn submit(&self, caller: &Caller, instance: Instance) -> Result<Instance, Refusal> {
+        let Some(to_state) = submit_step(caller, &instance) else { return Ok(instance) };
+        self.desk.act_at(caller, instance.id, Action::Transition { to_state, comment: None }, Some(1)).await
+    }
+}
+
+/// The target of a new request's only submit step.
+pub(super) fn submit_step(caller: &Caller, instance: &Instance) -> Option<u8> {
+    let mut allowed = caller.allowed(instance);
+    allowed.retain(|transition| transition.intent == Intent::Submit && transition.outcome.is_none());
+    match allowed.as_slice() {
+        [only] if instance.version == 1 => Some(only.to_state),
+        _ => None,
     }
 }
 

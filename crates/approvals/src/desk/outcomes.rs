@@ -3,6 +3,8 @@
 //! The projection calls this before it commits its cursor, and the event ids are deterministic. Each announcement is therefore
 //! written exactly once, whenever a process dies.
 
+use bowline_causation::Automation;
+use bowline_causation::call::bound_call;
 use bowline_line::AppendError;
 use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
 use bowline_types::TenantId;
@@ -26,6 +28,13 @@ impl Desk {
         for batch in outcomes.chunks(BATCH_EVENTS_MAX) {
             self.announce_batch(tenant_id, batch).await?;
         }
+        if let Some(calls) = self.0.automation.get().and_then(Automation::calls) {
+            for outcome in &outcomes {
+                if let Some(id) = bound_call(outcome.approval_id, &outcome.data) {
+                    calls.approval_ended(tenant_id, id).await.map_err(|error| failed(&error.to_string()))?;
+                }
+            }
+        }
         Ok(())
     }
 
@@ -37,7 +46,9 @@ impl Desk {
     ) -> Result<(), StoreError> {
         let mut missing = Vec::new();
         for outcome in outcomes {
-            if self.line().store.event(stream_of(tenant_id), outcome.event_id()).await?.is_none() {
+            if bound_call(outcome.approval_id, &outcome.data).is_some()
+                || self.line().store.event(stream_of(tenant_id), outcome.event_id()).await?.is_none()
+            {
                 missing.push(outcome);
             }
         }

@@ -1,0 +1,139 @@
+//! The approval requests of named actions' calls.
+//!
+//! The node starts, submits and cancels them, but never decides one. `caller::permissions` keeps their data unchanged.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_causation::call::CALL_MEMBER;
+use bowline_causation::calls::{Approvals, CallApproval, CallError};
+use bowline_causation::{ActionError, Automation, CausedBy};
+use bowline_types::TenantId;
+use bowline_ves::Hash;
+use uuid::Uuid;
+
+use super::native::{StartApproval, submit_step};
+use super::{Desk, NewInstance};
+use crate::caller::Caller;
+use crate::definition::Outcome;
+use crate::instance::{EventPosition, Instance};
+use crate::people::MACHINE;
+use crate::record::{Action, Method, Record, Roles};
+
+/// The list of workflows lags behind a publication, so a missing name is looked up this often.
+const LOOKUPS_MAX: usize = 20;
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Desk {
+    /// Reports the outcomes of calls' requests to this node's named actions.
+    pub(crate) fn connect(&self, automation: &Automation) {
+        self.0.automation.get_or_init(|| automation.clone());
+    }
+}
+
+#[async_trait]
+impl Approvals for StartApproval {
+    async fn check(&self, approval: &CallApproval) -> Result<(), CallError> {
+        let instance = Box::pin(self.preview(approval)).await.map_err(|error| match error {
+            ActionError::Rejected(problem) => CallError::invalid("approval.workflow", problem),
+            other => other.into(),
+        })?;
+        match instance.definition.data_problems(&approval.data).first() {
+            Some(problem) => {
+                Err(CallError::invalid(problem.path.replacen("data", "arguments", 1), &problem.message))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn start(&self, approval: &CallApproval, caused_by: &CausedBy) -> Result<(), ActionError> {
+        let (caller, CallApproval { tenant_id, id, title, data, .. }) =
+            (self.requester(approval), approval.clone());
+        let mut instance: Option<Instance> = self.desk.at_head(tenant_id, id).await?;
+        if instance.is_none() {
+            let new = NewInstance { workflow_id: self.published(approval).await?, title, data };
+            instance = match self.desk.start_with_id(&caller, id, new, Some(caused_by)).await? {
+                None => self.desk.at_head(tenant_id, id).await?,
+                started => started,
+            };
+        }
+        match self.submit(&caller, instance.ok_or_else(super::busy)?).await {
+            // A repetition of the call has submitted it.
+            Err(refusal) if refusal.code() == "VERSION_CONFLICT" => Ok(()),
+            submitted => Ok(submitted.map(drop)?),
+        }
+    }
+
+    async fn cancel(&self, tenant_id: TenantId, id: Uuid, reason: &str) -> Result<bool, ActionError> {
+        if !self.is_open(tenant_id, id).await? {
+            return Ok(false);
+        }
+        let caller = Caller { has_admin_key: true, ..self.machine(tenant_id, "the node") };
+        match self.desk.act(&caller, id, Action::Cancel { reason: reason.to_owned() }).await {
+            Ok(_) => Ok(true),
+            Err(refusal) if self.is_open(tenant_id, id).await? => Err(refusal.into()),
+            Err(_) => Ok(false),
+        }
+    }
+}
+
+impl StartApproval {
+    fn machine(&self, tenant_id: TenantId, name: &str) -> Caller {
+        self.desk.node(tenant_id, Method::ApiKey, name.to_owned(), Roles::from([MACHINE.to_owned()]))
+    }
+
+    fn requester(&self, approval: &CallApproval) -> Caller {
+        self.machine(approval.tenant_id, approval.data[CALL_MEMBER]["caller"].as_str().unwrap_or("the node"))
+    }
+
+    async fn is_open(&self, tenant_id: TenantId, id: Uuid) -> Result<bool, ActionError> {
+        let instance: Option<Instance> = self.desk.at_head(tenant_id, id).await?;
+        Ok(instance.is_some_and(|instance| instance.outcome().is_none()))
+    }
+
+    async fn published(
+        &self,
+        CallApproval { tenant_id, workflow, .. }: &CallApproval,
+    ) -> Result<Uuid, ActionError> {
+        for _ in 0..LOOKUPS_MAX {
+            if let Some(id) = self.workflow_id(*tenant_id, workflow).await? {
+                return Ok(id);
+            }
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
+        }
+        Err(ActionError::Rejected(format!("no published workflow is named `{workflow}`")))
+    }
+
+    /// The request as it would start, if a person could approve it.
+    async fn preview(&self, approval: &CallApproval) -> Result<Instance, ActionError> {
+        let (caller, workflow_id) = (self.requester(approval), self.published(approval).await?);
+        let workflow = self.desk.workflow(approval.tenant_id, workflow_id).await?;
+        let action = Action::Start {
+            workflow_id,
+            workflow_version: workflow.version,
+            definition: Box::new(workflow.definition),
+            title: approval.title.clone(),
+            data: approval.data.clone(),
+        };
+        let record = Record::new(caller.actor.clone(), Instance::unseen(workflow.hash), action);
+        let position =
+            EventPosition { version: 1, number: 0, at: self.desk.now(), payload: Hash::ZERO, bytes: 0 };
+        let instance = Instance::begin(approval.id, &record, position)
+            .map_err(|objection| ActionError::Rejected(objection.to_string()))?;
+        let has_approver = instance.definition.transitions.iter().any(|rule| {
+            instance.analysis().outcome(rule.to_state) == Some(Outcome::Approved)
+                && !rule.required_roles.iter().eq([MACHINE])
+        });
+        let problem = if !has_approver {
+            "no person can approve in this workflow"
+        } else if instance.is_draft()
+            && !instance.is_reviewed_as_draft()
+            && submit_step(&caller, &instance).is_none()
+        {
+            "the workflow must start with a review, or have one submit step that the role MACHINE may take with these arguments"
+        } else {
+            return Ok(instance);
+        };
+        Err(ActionError::Rejected(problem.to_owned()))
+    }
+}
