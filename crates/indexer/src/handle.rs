@@ -130,7 +130,7 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    fn status(&self) -> ChainStatus {
+    pub(crate) fn status(&self) -> ChainStatus {
         let mut status =
             ChainStatus { endpoints: self.rpc.endpoints(), ..self.progress.lock().status.clone() };
         // An endpoint that has stopped syncing still responds, and reports no lag.

@@ -26,6 +26,7 @@ mod event;
 mod event_types;
 mod factories;
 mod fetch;
+mod finality;
 mod followed;
 mod fork;
 mod halt;

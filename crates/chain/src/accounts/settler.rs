@@ -6,6 +6,8 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use bowline_causation::call::request_id;
+use bowline_causation::calls::ACTION_INITIATOR;
 use bowline_causation::{ActionError, Automation, CausedBy, Journal, names};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
@@ -103,16 +105,20 @@ impl Accounts {
     }
 }
 
-/// Whether the call belongs to a trigger's job that has ended or was deleted.
+/// Whether the call belongs to a job that has ended or was deleted.
 async fn has_job_ended(
     automation: &Automation,
     signing: &StoredEvent,
     call_id: EventId,
 ) -> Result<bool, StoreError> {
     let caused_by = CausedBy::of(&signing.envelope).unwrap_or_default();
-    let cause = caused_by.event.filter(|_| caused_by.via.is_some_and(|via| via.kind == "trigger"));
+    let cause = match caused_by.via.as_ref().map(|via| via.kind.as_str()) {
+        Some("trigger") => caused_by.event.map(|cause| cause.event_id),
+        Some(ACTION_INITIATOR) => Some(request_id(call_id.uuid())),
+        _ => None,
+    };
     let Some((cause, deliveries)) = cause.zip(automation.deliveries()) else { return Ok(false) };
-    let jobs = deliveries.of_event(signing.envelope.stream.tenant_id, cause.event_id).await?;
+    let jobs = deliveries.of_event(signing.envelope.stream.tenant_id, cause).await?;
     match jobs.iter().find(|job| job.id == call_id.uuid()) {
         Some(job) => Ok(["dead", "cancelled"].contains(&job.state)),
         // The list has a limit.

@@ -1,6 +1,6 @@
 //! What a reorg means for native actions: a payment keeps its ID, and stories record the retraction.
 //!
-//! A log's occurrence covers its content, which can change when its transaction is mined again. So a `call_contract` job is
+//! A log's occurrence covers its content, which can change when its transaction is mined again. So a `call_contract` or `named` job is
 //! named after the transaction, and the log's position among that transaction's logs of the same contract and type.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use crate::rules::Facts;
 const PAGE_JOBS: usize = 1_000;
 
 fn is_payment(job: &NewJob) -> bool {
-    job.action_type == ActionKind::CallContract.as_str()
+    matches!(ActionKind::parse(&job.action_type), Some(ActionKind::CallContract | ActionKind::Named))
 }
 
 impl MatchingContext {

@@ -233,8 +233,10 @@ pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Deliver
             Some(result) => result.envelope.event_type != names::CONTRACT_FAILED,
             None => state.journal.has_signed(tenant_id, call_id).await?,
         },
+        Some(ActionKind::Named) | None => {
+            may_have_executed(delivery.attempts, &state.triggers.jobs().attempts(delivery.id).await?)
+        }
         Some(_) => state.journal.has_result(tenant_id, call_id).await?,
-        None => may_have_executed(delivery.attempts, &state.triggers.jobs().attempts(delivery.id).await?),
     };
     Ok(())
 }

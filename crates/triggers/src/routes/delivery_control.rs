@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_deliveries::dispatch::CALL_OWNER;
 use bowline_deliveries::tables::control;
 use bowline_http::{ApiError, Data, Member, NoMembers, PathParams, data};
 use bowline_store::Permission;
@@ -62,6 +63,10 @@ pub(super) async fn skip(
 /// The delivery's organization, if the member may manage its type of action.
 async fn authorize(state: &TriggerRoutes, member: &Member, id: Uuid) -> Result<TenantId, ApiError> {
     let job = find(state, member.any(Permission::Write)?, id).await?.job;
+    if job.owner.kind == CALL_OWNER {
+        // Skipping it would cancel another caller's call.
+        member.principal.require(Permission::Admin)?;
+    }
     let action =
         ActionInput { id: None, action_type: job.action_type, priority: 0, config: serde_json::Map::new() };
     authorize_actions(member, &[action])?;

@@ -64,7 +64,7 @@ impl TriggerRoutes {
     /// The organization of a trigger, if the member may change the trigger or run its actions.
     async fn authorize_change(&self, member: &Member, trigger_id: Uuid) -> Result<TenantId, ApiError> {
         let organization = self.organization_of(member, Permission::Write, trigger_id).await?;
-        if member.principal.agent_id.is_some() {
+        if member.principal.require(Permission::Admin).is_err() {
             authorize_actions(member, &self.triggers.get(organization, trigger_id).await?.actions)?;
         }
         Ok(organization)
@@ -94,6 +94,10 @@ impl TriggerRoutes {
 
 /// Native actions act for the whole organization, which a credential that is bound to one agent may not do unless it is an administrator's.
 fn authorize_actions(member: &Member, actions: &[ActionInput]) -> Result<(), ApiError> {
+    if actions.iter().any(|action| action.action_type == ActionKind::Named.as_str()) {
+        // The trigger's name is its permission to call.
+        member.principal.require(Permission::Admin)?;
+    }
     let native =
         actions.iter().map(|action| &action.action_type).find(|name| ActionKind::parse(name).is_some());
     let bound = member.principal.agent_id.filter(|_| member.principal.require(Permission::Admin).is_err());

@@ -180,7 +180,9 @@ impl Facts {
 
     /// Whether it matches only triggers that name its type, because wildcards are older than the type.
     pub(crate) fn is_opt_in(&self) -> bool {
-        self.is_node_event && self.event_type == EVENT_RETRACTED
+        self.is_node_event
+            && ([EVENT_RETRACTED, names::STORY_CANCELLED].contains(&self.event_type.as_str())
+                || self.event_type.starts_with(names::ACTION_PREFIX))
     }
 
     /// Whether it revokes a feedback of an ERC-8004 registry. Whoever deploys a contract elsewhere chooses its events' types.

@@ -22,7 +22,9 @@ pub(super) const FIELD: &str = "\0signed_by_node";
 pub(super) static TRUE: serde_json::Value = serde_json::Value::Bool(true);
 
 /// The types that the node writes and that clients can also use: each prefix with its endings.
-pub(crate) const NODE_TYPES: [(&str, &str); 10] = [
+pub(crate) const NODE_TYPES: [(&str, &str); 12] = [
+    ("action", "requested succeeded failed rejected cancelled unknown resolved"),
+    ("story", "cancelled"),
     (
         "approval",
         "approved rejected cancelled expired undetermined started transition assigned reassigned breached escalated \
