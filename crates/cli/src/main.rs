@@ -3,6 +3,8 @@
 //! Each subject has a folder with its commands and one `run`. This file only chooses the folder, and the order in
 //! which `bowline --help` lists the commands.
 
+#[cfg(feature = "triggers")]
+mod actions;
 #[cfg(feature = "agents")]
 mod agents;
 mod allocator;
@@ -14,6 +16,8 @@ mod approvals;
 mod archive;
 mod audit_log;
 mod bench;
+#[cfg(feature = "triggers")]
+mod calls;
 #[cfg(feature = "casper")]
 mod casper;
 mod census;
@@ -28,6 +32,8 @@ mod dead_letters;
 mod demo;
 #[cfg(feature = "triggers")]
 mod inbound;
+#[cfg(feature = "triggers")]
+mod init;
 mod keys;
 mod line;
 mod operate;
@@ -36,6 +42,7 @@ mod operate;
 mod released;
 mod scheduler;
 mod schemas;
+mod stories;
 mod terminal;
 #[cfg(feature = "triggers")]
 mod triggers;
@@ -77,8 +84,19 @@ enum Command {
     Demo(demo::Options),
     #[command(flatten)]
     Line(line::Command),
-    /// Create or update schemas, endpoints, triggers, workflows, agents and contracts from one file.
+    /// Create or update actions, triggers, workflows, agents and other resources from one file.
     Apply(apply::Options),
+    /// Write a working project with an approved refund
+    #[cfg(feature = "triggers")]
+    Init(init::Options),
+    /// Call and inspect named actions
+    #[cfg(feature = "triggers")]
+    Actions(actions::Options),
+    /// Await, cancel, retry and resolve calls of named actions
+    #[cfg(feature = "triggers")]
+    Calls(calls::Options),
+    /// Find, await, cancel and retry stories
+    Stories(stories::Options),
     /// Manage sources of CloudEvents and signed webhooks.
     #[cfg(feature = "triggers")]
     Inbound(inbound::Options),
@@ -188,6 +206,13 @@ fn run(cli: Cli) -> Outcome {
         #[cfg(feature = "demo")]
         Command::Demo(options) => block_on(demo::run(&context, options)),
         Command::Line(command) => line::run(&context, command),
+        #[cfg(feature = "triggers")]
+        Command::Init(options) => block_on(init::run(&context, options)),
+        #[cfg(feature = "triggers")]
+        Command::Actions(options) => block_on(actions::run(&context, options)),
+        #[cfg(feature = "triggers")]
+        Command::Calls(options) => block_on(calls::run(&context, options)),
+        Command::Stories(options) => block_on(stories::run(&context, options)),
         Command::Apply(options) => block_on(apply::run(&context, options)),
         #[cfg(feature = "triggers")]
         Command::Inbound(options) => block_on(inbound::run(&context, options)),

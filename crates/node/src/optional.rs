@@ -108,6 +108,16 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         has_files: false,
     },
     Optional {
+        name: "actions",
+        feature: "triggers",
+        is_built: TRIGGERS,
+        sections: &[],
+        role: None,
+        migrations: &[89],
+        key_files: &[],
+        has_files: false,
+    },
+    Optional {
         name: "inbound",
         feature: "triggers",
         is_built: TRIGGERS,

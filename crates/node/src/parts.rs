@@ -79,6 +79,8 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         #[cfg(feature = "anchor")]
         boxed(bowline_anchor::AnchorPart::new(config.anchor.clone())),
         #[cfg(feature = "triggers")]
+        boxed(bowline_actions::ActionsPart::new(deliveries.offer())),
+        #[cfg(feature = "triggers")]
         boxed(bowline_inbound::InboundPart::new(config.triggers.secrets_key.clone())),
         #[cfg(feature = "triggers")]
         boxed(bowline_indexer::IndexerPart::new(config.indexer.clone())),
@@ -130,6 +132,7 @@ fn deliveries(config: &Config) -> bowline_deliveries::DeliveryPart {
     };
     let owners = Vec::from([
         bowline_triggers::TriggerPart::OWNERS,
+        bowline_actions::ActionsPart::OWNERS,
         #[cfg(feature = "approvals")]
         bowline_approvals::ApprovalsPart::OWNERS,
     ]);

@@ -52,6 +52,7 @@ const CHAIN: &str = "bowline-chain";
 const CLUSTER: &str = "bowline-cluster";
 const COORDINATOR: &str = "bowline-coordinator";
 const CONSUMERS: &str = "bowline-consumers";
+const ACTIONS: &str = "bowline-actions";
 const INBOUND: &str = "bowline-inbound";
 const INDEXER: &str = "bowline-indexer";
 const TRIGGERS: &str = "bowline-triggers";
@@ -143,7 +144,20 @@ const LAYERS: &[Row] = &[
     Row {
         name: INDEXER,
         layer: 3,
-        may_use: &[TYPES, FILES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            FILES,
+            VES,
+            RUNTIME,
+            STORE,
+            PROJECTION,
+            HTTP,
+            EVM,
+            LINE,
+            CAUSATION,
+            PART,
+            ROUTE_MACROS,
+        ],
     },
     Row {
         name: CASPER,
@@ -191,6 +205,23 @@ const LAYERS: &[Row] = &[
         layer: 3,
         may_use: &[TYPES, VERIFY, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, PART, ROUTE_MACROS],
     },
+    Row {
+        name: ACTIONS,
+        layer: 3,
+        may_use: &[
+            TYPES,
+            VES,
+            WORKFLOW,
+            RUNTIME,
+            STORE,
+            HTTP,
+            SCHEMAS,
+            CAUSATION,
+            PART,
+            DELIVERIES,
+            ROUTE_MACROS,
+        ],
+    },
     Row { name: INBOUND, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row {
@@ -201,7 +232,7 @@ const LAYERS: &[Row] = &[
     Row {
         name: GATEWAY,
         layer: 4,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, PART, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, CAUSATION, PART, ROUTE_MACROS],
     },
     Row {
         name: NODE,
@@ -231,6 +262,7 @@ const LAYERS: &[Row] = &[
             CHAIN,
             CONSUMERS,
             COORDINATOR,
+            ACTIONS,
             INBOUND,
             INDEXER,
             TRIGGERS,
@@ -271,6 +303,7 @@ const LAYERS: &[Row] = &[
             CASPER,
             CENSUS,
             CONSUMERS,
+            ACTIONS,
             INBOUND,
             GATEWAY,
             NODE,

@@ -5,8 +5,9 @@
 use clap::Command;
 
 /// Roughly in the order in which a new user needs them.
-const GROUPS: [(&str, &[&str]); 9] = [
-    ("Server", &["serve", "demo", "apply", "config", "migrate", "upgrade"]),
+const GROUPS: [(&str, &[&str]); 10] = [
+    ("Server", &["serve", "demo", "init", "apply", "config", "migrate", "upgrade"]),
+    ("Action", &["actions", "calls", "stories"]),
     (
         "Event",
         &[

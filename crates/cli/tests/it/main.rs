@@ -180,8 +180,10 @@ macro_rules! on_both {
     };
 }
 
+mod action_clients;
 mod agents_page;
 mod agents_tools;
+mod apply_actions;
 mod archive;
 mod cluster_faults;
 mod cluster_formation;
@@ -200,6 +202,7 @@ mod of_compatibility;
 mod rewinds;
 mod rotation;
 mod shared_database;
+mod story_control;
 mod whole_product;
 
 on_both! {

@@ -162,9 +162,19 @@ impl Tenant {
         .into_iter()
         .fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
         // The organization of triggers and deliveries stands in a header.
-        match ["/triggers", "/endpoints", "/deliveries", "/queue", "/inbound", "/stories"]
-            .iter()
-            .any(|part| path.contains(part))
+        match [
+            "/triggers",
+            "/endpoints",
+            "/deliveries",
+            "/queue",
+            "/inbound",
+            "/stories",
+            "/action",
+            "/calls",
+            "/applied-files",
+        ]
+        .iter()
+        .any(|part| path.contains(part))
         {
             true => filled,
             false => self.author.path("", "").replace("/api/v1/ves/", &filled),
@@ -215,6 +225,12 @@ impl Tenant {
                 json!({"token": "00000000-0000-0000-0000-000000000001"})
             }
             ("PUT", "/api/v1/inbound-sources/{name}") => json!({"format": "github", "secret": JWT_SECRET}),
+            ("PUT", "/api/v1/actions/{name}") | (_, "/api/v1/actions/{name}/check") => json!({
+                "action_type": "append_event", "config": {"event_type": "e", "entity_type": "t", "entity_id": "1"}, "callers": ["client:*"]}),
+            (_, "/api/v1/actions/{name}/calls") => json!({"arguments": {}, "idempotency_key": "k"}),
+            (_, "/api/v1/calls/{id}/resolve") => json!({"as": "failed", "reason": "a test"}),
+            ("PUT", "/api/v1/action-settings") => json!({"inline_contract_calls": true}),
+            ("PUT", "/api/v1/applied-files/{name}") => json!({"resources": []}),
             ("POST", "/api/v1/erasures") => {
                 json!({"event_id": self.event_id, "reason": "a test", "dry_run": true})
             }

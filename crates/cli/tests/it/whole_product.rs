@@ -21,7 +21,7 @@ mod postgres {
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
     assert_passes(
         "--topology sqlite",
-        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds",
+        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. control.",
     )
     .await;
 }
@@ -35,7 +35,7 @@ async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
     let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
     assert_passes(
         &topology,
-        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover",
+        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover only_approved doubtful edits_and bypassed control.",
     )
     .await;
 }
@@ -50,7 +50,8 @@ async fn planted_defects_are_found(site: Arc<TestSite>) {
 }
 
 /// Each defect, the episode that finds it, and part of the violation.
-const DEFECTS: [(&str, &str, &str); 4] = [
+const DEFECTS: [(&str, &str, &str); 5] = [
+    ("edited-call", "only_approved", "was permitted"),
     ("fresh-key", "a_retry_keeps_its_key", "could not deduplicate"),
     ("no-stop-check", "starts_after_a_stop", "calls started after"),
     ("edited-arguments", "purchases", "was approved"),

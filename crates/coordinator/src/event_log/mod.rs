@@ -265,7 +265,7 @@ impl Member {
         let Some(store) = self.own_store() else { return Ok(true) };
         let sql = "SELECT EXISTS (SELECT 1 FROM streams WHERE store_id <> ?1)
             OR EXISTS (SELECT 1 FROM audit_log WHERE substr(action, 1, instr(action, '.') - 1) IN
-                ('agent_key', 'agent_policy', 'encryption_key', 'endpoint', 'inbound_source', 'schema', 'trigger'))";
+                ('action', 'agent_key', 'agent_policy', 'encryption_key', 'endpoint', 'inbound_source', 'schema', 'trigger'))";
         let agents = self.host.agents_store.as_bytes().to_vec();
         Ok(store.with_reader(move |file| Ok(file.query_row(sql, [agents], |row| row.get(0))?)).await?)
     }

@@ -44,9 +44,10 @@ pub(super) async fn record(
     for chunk in envelopes.chunks(CONCURRENT_JOINS_MAX) {
         let joins: Vec<_> = chunk.iter().map(|envelope| api.journal.join(envelope, &caused_by)).collect();
         try_join_all(joins).await.map_err(|error| {
+            tracing::warn!(component = "api", %error, "The cause of an event cannot be recorded");
             ApiError::new(
                 Code::ServiceUnavailable,
-                format!("no event was appended, because the cause cannot be recorded: {error}"),
+                "no event was appended, because the cause cannot be recorded",
             )
         })?;
     }

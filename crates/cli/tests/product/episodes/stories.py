@@ -28,8 +28,8 @@ def review(event_type, amount):
     return trigger(event_type, event_type, action("start_approval", workflow="Purchase", title="Order", data=amount))
 
 
-def sign_in(org):
-    login = {"login": "reviewer", "password": PASSWORD}
+def sign_in(org, name="reviewer"):
+    login = {"login": name, "password": PASSWORD}
     org.api("POST", "/approvals/api/v1/users", {**login, "name": "Reviewer", "roles": ["APPROVER"]})
     session = org.api("POST", "/approvals/api/v1/auth/login", {**login, "organizationId": org.id}, {"Accept": "*/*"})
     return {"Authorization": f"Bearer {session['data']['token']}"}

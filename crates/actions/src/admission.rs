@@ -1,0 +1,263 @@
+//! Accepts calls. Everything that can reject one is checked before its event is appended.
+//!
+//! The event's ID derives from the key, so the line decides between concurrent requests. A call exists once it has a row; a
+//! repetition completes one that has only its event.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bowline_causation::call::{CALL_MEMBER, Requested, request_id};
+use bowline_causation::calls::{CallError, CallRequest, CallState, call_id};
+use bowline_causation::{ActionError, CausedBy, NewEvent, names};
+use bowline_schemas::InputSchema;
+use bowline_store::StoreError;
+use bowline_types::{AgentId, json_tree_bytes};
+use bowline_ves::canonicalize;
+use bowline_workflow::hash_of;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::approval::approval_of;
+use crate::lifecycle::{CallRecord, Pending};
+use crate::service::{Service, no_such_action};
+use crate::tables::actions::{self, StoredAction, action_id};
+use crate::tables::calls::{self, JobChange};
+use crate::transitions::Request;
+
+/// The arguments as text and when parsed. The smaller limits leave room for `_call` in an approval's data.
+const BYTES_MAX: (usize, usize) = (256 << 10, 4 << 20);
+const APPROVED_BYTES_MAX: (usize, usize) = (60 << 10, 500 << 10);
+const DEPTH_MAX: usize = 32;
+const SCHEMA_CACHE_BYTES_MAX: usize = 32 << 20;
+
+/// The state that admission keeps in one process.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    schemas: Mutex<HashMap<Uuid, Arc<InputSchema>>>,
+    /// The action, caller and ID of each request that has no row yet, in order of arrival.
+    unsaved: Mutex<Vec<(Uuid, String, Uuid)>>,
+}
+
+/// An entry of [`Admission::unsaved`].
+struct Reservation<'a>(&'a Admission, Uuid);
+
+impl Service {
+    pub(crate) async fn admit(&self, new: CallRequest) -> Result<CallRecord, CallError> {
+        if !(1..=255).contains(&new.key.len()) {
+            return Err(CallError::invalid("idempotency_key", "must have 1 to 255 bytes"));
+        }
+        let (tenant_id, id) = (new.tenant_id, call_id(new.tenant_id, &new.action, &new.caller, &new.key));
+        // A repetition must succeed whatever has happened to the definition.
+        match self.load(tenant_id, id).await {
+            Ok(call) => return require_same(&new, &self.request(&call).await?).map(|()| call),
+            Err(CallError::NotFound(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let action = actions::get(&self.engine, tenant_id, &new.action).await?.ok_or_else(no_such_action)?;
+        let requested = Box::pin(self.validate(&action, &new, id)).await?;
+        let _reservation = self.reserve(&action, &new.caller, id).await?;
+        let (event_id, caused_by) = (request_id(id), &new.provenance.caused_by);
+        if !new.caller.starts_with("client:") {
+            Box::pin(self.journal().claim_log((tenant_id, event_id), caused_by))
+                .await
+                .map_err(|error| rejected("caused_by", error))?;
+        }
+        let event =
+            NewEvent::entry((tenant_id, event_id), names::ACTION_REQUESTED, caused_by, json!(requested));
+        let request =
+            Request::of(self.journal().append(event).await.map_err(|error| rejected("arguments", error))?)?;
+        require_same(&new, &request)?;
+        let mut call = Box::pin(self.new_record(action, request)).await?;
+        let job = if call.is_queued() { JobChange::Enqueue } else { JobChange::Keep };
+        if self.save(&mut call, job).await? && call.pending.is_none() {
+            Ok(call)
+        } else {
+            self.load(tenant_id, id).await
+        }
+    }
+
+    async fn validate(
+        &self,
+        action: &StoredAction,
+        new: &CallRequest,
+        id: Uuid,
+    ) -> Result<Requested, CallError> {
+        if !action.definition.permits(&new.caller) {
+            return Err(CallError::Forbidden(format!(
+                "`{}` is not among the callers of the action `{}`",
+                new.caller, action.name
+            )));
+        }
+        let arguments = Value::Object(new.arguments.clone());
+        let (text, requires_approval) =
+            (arguments.to_string(), action.definition.requires_approval(&arguments));
+        let (bytes_max, tree_bytes_max) = if requires_approval { APPROVED_BYTES_MAX } else { BYTES_MAX };
+        if text.len() > bytes_max
+            || json_tree_bytes(text.as_bytes()) > tree_bytes_max
+            || depth(&arguments) > DEPTH_MAX
+        {
+            let problem = format!(
+                "are limited to {} KiB ({} KiB when parsed) and {DEPTH_MAX} levels",
+                bytes_max >> 10,
+                tree_bytes_max >> 10
+            );
+            return Err(CallError::invalid("arguments", problem));
+        }
+        if new.arguments.keys().any(|name| name.starts_with(CALL_MEMBER)) {
+            return Err(CallError::invalid(
+                "arguments",
+                format!("names that start with `{CALL_MEMBER}` are reserved"),
+            ));
+        }
+        require_exact(&text)?;
+        self.admission.check_schema(action, text).await?;
+        let requested = Requested {
+            call_id: id,
+            action: action.name.clone(),
+            definition: action.hash,
+            caller: new.caller.clone(),
+            arguments: new.arguments.clone(),
+            requires_approval,
+        };
+        if let Some(rule) = action.definition.approval.as_ref().filter(|_| requires_approval) {
+            self.approvals()?.check(&approval_of(new.tenant_id, &requested, rule.workflow.clone())).await?;
+        }
+        Ok(requested)
+    }
+
+    async fn reserve(
+        &self,
+        action: &StoredAction,
+        caller: &str,
+        id: Uuid,
+    ) -> Result<Reservation<'_>, CallError> {
+        let (action_id, limit) =
+            (action_id(action.tenant_id, &action.name), action.definition.open_calls_max);
+        let (reservation, ahead) = self.admission.reserve(action_id, caller, id);
+        if calls::count_open(&self.engine, action_id, caller).await? + ahead >= u64::from(limit) {
+            return Err(CallError::Quota(format!(
+                "`{caller}` has {limit} open calls of `{}`, its open_calls_max",
+                action.name
+            )));
+        }
+        Ok(reservation)
+    }
+
+    /// The row follows the stored event, which an interrupted request may have written under an earlier definition.
+    async fn new_record(
+        &self,
+        action: StoredAction,
+        Request { event, payload }: Request,
+    ) -> Result<CallRecord, CallError> {
+        let requested = payload
+            .ok_or_else(|| CallError::KeyReused("the arguments of this call were erased".to_owned()))?;
+        let (definition, is_current) = (action.definition, requested.definition == action.hash);
+        let rule = definition.approval.filter(|_| requested.requires_approval && is_current);
+        let via = CausedBy::of(&event.envelope).and_then(|cause| cause.via);
+        let (sequence_number, now) = (event.receipt.sequence_number, self.now());
+        Ok(CallRecord {
+            id: requested.call_id,
+            tenant_id: action.tenant_id,
+            action: action.name,
+            action_type: definition.action_type,
+            version_id: action.version_id,
+            agent_id: via.filter(|_| requested.caller.starts_with("agent:")).map(|via| AgentId::new(via.id)),
+            caller: requested.caller,
+            story_id: self.journal().path_to(action.tenant_id, event).await?[0].envelope.event_id,
+            sequence_number,
+            requires_approval: rule.is_some(),
+            idempotency_window_secs: if definition.idempotent {
+                definition.idempotency_window_secs
+            } else {
+                0
+            },
+            created_at: now,
+            updated_at: now,
+            revision: 0,
+            state: if rule.is_some() { CallState::AwaitingApproval } else { CallState::Waiting },
+            attempts: 0,
+            in_flight: None,
+            uncertain_since: None,
+            cancellation: None,
+            is_requeued: false,
+            outcome_id: None,
+            pending: rule.map(|rule| Pending::Approval { workflow: rule.workflow }),
+        })
+    }
+}
+
+impl Admission {
+    /// Also returns the number of the caller's other requests that arrived earlier.
+    fn reserve(&self, action_id: Uuid, caller: &str, id: Uuid) -> (Reservation<'_>, u64) {
+        let mut unsaved = self.unsaved.lock().unwrap_or_else(PoisonError::into_inner);
+        let ahead =
+            unsaved.iter().filter(|other| other.0 == action_id && other.1 == caller && other.2 != id).count();
+        unsaved.push((action_id, caller.to_owned(), id));
+        (Reservation(self, id), ahead as u64)
+    }
+
+    async fn check_schema(&self, action: &StoredAction, arguments: String) -> Result<(), CallError> {
+        let Some(source) = &action.definition.input_schema else { return Ok(()) };
+        let cached =
+            self.schemas.lock().unwrap_or_else(PoisonError::into_inner).get(&action.version_id).cloned();
+        let (is_new, cached) = (cached.is_none(), cached.ok_or_else(|| json!(source).to_string()));
+        let checked = bowline_runtime::compute(move || {
+            let schema = cached.or_else(|text| InputSchema::compile_stored(&text).map(Arc::new));
+            schema.map(|schema| (schema.fault(&arguments), schema))
+        });
+        let (fault, schema) = checked
+            .await
+            .map_err(|error| StoreError::Internal(error.to_string()))?
+            .map_err(StoreError::damaged)?;
+        if is_new {
+            let mut schemas = self.schemas.lock().unwrap_or_else(PoisonError::into_inner);
+            if schemas.values().map(|schema| schema.bytes()).sum::<usize>() > SCHEMA_CACHE_BYTES_MAX {
+                schemas.clear();
+            }
+            schemas.insert(action.version_id, schema);
+        }
+        fault.map_or(Ok(()), |fault| {
+            Err(CallError::invalid(format!("arguments{}", fault.path.replace('/', ".")), fault.problem))
+        })
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.unsaved.lock().unwrap_or_else(PoisonError::into_inner).retain(|other| other.2 != self.1);
+    }
+}
+
+/// Rejects JSON that parsing or signing would change, such as a 64-bit number.
+pub(crate) fn require_exact(arguments: &str) -> Result<(), CallError> {
+    bowline_types::check_json(arguments.as_bytes())
+        .map_err(|error| CallError::invalid("arguments", error))?;
+    canonicalize(arguments).map(drop).map_err(|error| CallError::invalid("arguments", error))
+}
+
+pub(crate) fn rejected(field: &str, error: ActionError) -> CallError {
+    match error {
+        ActionError::Rejected(problem) | ActionError::Loop(problem) => CallError::invalid(field, problem),
+        other => other.into(),
+    }
+}
+
+/// The node chooses the keys of triggers and hosted agents, whose repetitions keep the original arguments.
+fn require_same(new: &CallRequest, stored: &Request) -> Result<(), CallError> {
+    let problem = match &stored.payload {
+        _ if !new.caller.starts_with("client:") => return Ok(()),
+        Some(stored) if hash_of(&stored.arguments) == hash_of(&new.arguments) => return Ok(()),
+        Some(_) => "other arguments",
+        None => "arguments that were erased",
+    };
+    let id = call_id(new.tenant_id, &new.action, &new.caller, &new.key);
+    Err(CallError::KeyReused(format!("this idempotency key belongs to call {id}, which has {problem}")))
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}

@@ -1,0 +1,211 @@
+//! The definition of a named action, and what it decides about a call.
+//!
+//! Unknown members are errors, so a misspelled `approval` never means that none is needed.
+
+use bowline_causation::ActionKind;
+use bowline_causation::calls::CallError;
+use bowline_types::AgentId;
+use bowline_ves::Hash;
+use bowline_workflow::condition::Condition;
+use bowline_workflow::hash_of;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
+
+const BYTES_MAX: usize = 128 << 10;
+
+/// Settings of a trigger's action that have no meaning for a call.
+const TRIGGER_SETTINGS: [&str; 4] = ["enabled", "ordering_key_template", "record_outcome", "retractions"];
+
+/// The definition of a named action.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ActionDefinition)]
+pub(crate) struct Definition {
+    /// What it does, for MCP clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) description: Option<String>,
+    /// `rest`, `mcp` or a native action.
+    pub(crate) action_type: String,
+    /// As in a trigger. Templates read the arguments.
+    #[schema(value_type = Object)]
+    pub(crate) config: Map<String, Value>,
+    /// A JSON Schema for the arguments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub(crate) input_schema: Option<Map<String, Value>>,
+    /// `client:AGENT_ID`, `client:*`, `agent:NAME` or `trigger:NAME`.
+    pub(crate) callers: Vec<String>,
+    /// Omit it if no call needs approval.
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) approval: Option<ApprovalRule>,
+    /// Whether the receiver deduplicates by the call's ID.
+    #[serde(default)]
+    pub(crate) idempotent: bool,
+    /// How long it remembers that ID. Default: 86,400.
+    #[serde(default = "number::<86_400>")]
+    pub(crate) idempotency_window_secs: u32,
+    /// Unfinished calls per caller. Default: 1,000.
+    #[serde(default = "number::<1_000>")]
+    pub(crate) open_calls_max: u32,
+    /// Whether a call that an EVM log caused waits for its block's finality. Default: true.
+    #[serde(default = "yes")]
+    pub(crate) await_finality: bool,
+}
+
+/// Which calls need approval.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ActionApproval)]
+pub(crate) struct ApprovalRule {
+    /// The workflow's name or ID.
+    pub(crate) workflow: String,
+    /// A workflow condition, or a list that must all hold. One that cannot be evaluated requires approval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    when: Option<Value>,
+}
+
+impl Definition {
+    /// Checks everything but the schema and the settings of the action's type.
+    pub(crate) fn validate(&self, name: &str) -> Result<(), CallError> {
+        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        let is_type = ["rest", "mcp"].contains(&self.action_type.as_str())
+            || ActionKind::parse(&self.action_type).is_some_and(|kind| kind != ActionKind::Named);
+        let is_object = self
+            .input_schema
+            .as_ref()
+            .and_then(|schema| schema.get("type"))
+            .is_none_or(|kind| kind == "object");
+        let rules = [
+            (
+                (1..=64).contains(&name.len()) && name.bytes().all(is_name),
+                "name",
+                "must have 1 to 64 letters, digits, `_` or `-`",
+            ),
+            (
+                is_type,
+                "action_type",
+                "must be rest, mcp, append_event, start_approval, send_to_agent or call_contract",
+            ),
+            (is_object, "input_schema.type", "must be `object`"),
+            (json!(self).to_string().len() <= BYTES_MAX, "config", "a definition is limited to 128 KiB"),
+            (
+                self.description.as_ref().is_none_or(|text| text.len() <= 2_000),
+                "description",
+                "is limited to 2,000 bytes",
+            ),
+            (self.callers.len() <= 100, "callers", "is limited to 100 entries"),
+            (
+                self.callers.iter().all(|caller| is_caller(caller)),
+                "callers",
+                "each must be client:AGENT_ID (a UUID), client:*, agent:NAME or trigger:NAME",
+            ),
+            ((1..=1_000_000).contains(&self.open_calls_max), "open_calls_max", "must be 1 to 1,000,000"),
+            (self.idempotency_window_secs > 0, "idempotency_window_secs", "must be at least 1"),
+        ];
+        if let Some((_, field, problem)) = rules.into_iter().find(|(holds, ..)| !holds) {
+            return Err(CallError::invalid(field, problem));
+        }
+        if let Some(setting) = TRIGGER_SETTINGS.into_iter().find(|setting| self.config.contains_key(*setting))
+        {
+            return Err(CallError::invalid(format!("config.{setting}"), "applies only to triggers"));
+        }
+        self.approval.as_ref().map_or(Ok(()), ApprovalRule::validate)
+    }
+
+    /// Covers what decides a call's effect. The secrets must be masked.
+    pub(crate) fn hash(&self) -> Hash {
+        hash_of(&json!({
+            "action_type": self.action_type, "config": self.config, "input_schema": self.input_schema, "approval": self.approval,
+            "idempotent": self.idempotent, "idempotency_window_secs": self.idempotency_window_secs, "await_finality": self.await_finality,
+        }))
+    }
+
+    pub(crate) fn permits(&self, caller: &str) -> bool {
+        self.callers.iter().any(|listed| {
+            match (listed.strip_prefix("client:"), caller.strip_prefix("client:")) {
+                (Some("*"), Some(_)) => true,
+                (Some(listed), Some(id)) => {
+                    listed.parse::<AgentId>().is_ok_and(|listed| listed.to_string() == id)
+                }
+                _ => listed == caller,
+            }
+        })
+    }
+
+    pub(crate) fn requires_approval(&self, arguments: &Value) -> bool {
+        let Some(rule) = &self.approval else { return false };
+        let Ok(conditions) = rule.conditions() else { return true };
+        let results: Option<Vec<bool>> =
+            conditions.iter().map(|condition| condition.evaluate(arguments)).collect();
+        results.is_none_or(|results| !results.contains(&false))
+    }
+
+    pub(crate) fn is_approved_contract_call(&self) -> bool {
+        self.approval.is_some() && self.action_type == ActionKind::CallContract.as_str()
+    }
+}
+
+impl ApprovalRule {
+    fn validate(&self) -> Result<(), CallError> {
+        if let Some(problem) = bowline_workflow::definition::problem_of_name(&self.workflow) {
+            return Err(CallError::invalid("approval.workflow", problem));
+        }
+        let conditions = self.conditions().ok().filter(|conditions| conditions.len() <= 16);
+        let expected =
+            "must be a condition such as {field: amount, op: gt, value: 100}, or a list of up to 16";
+        let problem =
+            conditions.map_or(Some(expected), |conditions| conditions.iter().find_map(Condition::problem));
+        problem.map_or(Ok(()), |problem| Err(CallError::invalid("approval.when", problem)))
+    }
+
+    fn conditions(&self) -> serde_json::Result<Vec<Condition>> {
+        let all = self.when.as_ref().and_then(Value::as_array).map_or(self.when.as_slice(), Vec::as_slice);
+        all.iter().map(Condition::deserialize).collect()
+    }
+}
+
+fn is_caller(caller: &str) -> bool {
+    match caller.split_once(':') {
+        Some(("client", id)) => id == "*" || id.parse::<AgentId>().is_ok(),
+        Some(("agent" | "trigger", name)) => !name.is_empty() && name != "*",
+        _ => false,
+    }
+}
+
+/// In YAML, `approval:` is null if the lines below it are lost.
+fn not_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ApprovalRule>, D::Error> {
+    ApprovalRule::deserialize(deserializer).map(Some)
+}
+
+const fn number<const N: u32>() -> u32 {
+    N
+}
+
+const fn yes() -> bool {
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_that_cannot_be_evaluated_requires_approval() {
+        let when = json!([{"field": "amount", "op": "gt", "value": 100}, {"field": "unit", "op": "eq", "value": "EUR"}]);
+        let definition = json!({"action_type": "rest", "config": {}, "callers": [], "approval": {"workflow": "w", "when": when}});
+        let definition = Definition::deserialize(definition).unwrap();
+        for (arguments, expected) in [
+            (json!({"amount": 100, "unit": "EUR"}), false),
+            (json!({"amount": 101, "unit": "JPY"}), false),
+            (json!({"amount": 100.5, "unit": "EUR"}), true),
+            (json!({"amount": "5000", "unit": "EUR"}), true),
+            (json!({"amount": 5000, "unit": ["EUR"]}), true),
+            (json!({"amount": null, "unit": "JPY"}), true),
+            (json!({"amount": 1}), true),
+        ] {
+            assert_eq!(definition.requires_approval(&arguments), expected, "{arguments}");
+        }
+    }
+}

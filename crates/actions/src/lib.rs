@@ -1,0 +1,26 @@
+//! Named actions: operations that hold a credential, list their callers, and can require approval.
+//!
+//! A call is a signed event with its arguments, a row with its state, and a delivery job that schedules its attempts. The row is
+//! only replaced by comparison, so dispatch, cancellation and approval have one order on any number of nodes.
+
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+mod admission;
+mod approval;
+mod definition;
+mod dispatch;
+mod lifecycle;
+mod owners;
+mod part;
+mod reconciler;
+pub mod responses;
+mod routes;
+mod service;
+mod tables;
+mod transitions;
+
+pub use part::ActionsPart;

@@ -1,0 +1,277 @@
+//! The state machine of a call. It has no I/O.
+//!
+//! A call that may have taken effect never ends as failed, rejected or cancelled, and is sent again only while its receiver
+//! deduplicates.
+
+use bowline_causation::ActionKind;
+use bowline_causation::call::success_id;
+use bowline_causation::calls::{CallProblem, CallState};
+use bowline_deliveries::dispatch::{AttemptEnd, Effect, Response};
+use bowline_types::{AgentId, EventId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The code of an outcome that an administrator has declared.
+pub(crate) const RESOLVED: &str = "RESOLVED";
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CallRecord {
+    pub(crate) id: Uuid,
+    pub(crate) tenant_id: TenantId,
+    pub(crate) action: String,
+    pub(crate) action_type: String,
+    pub(crate) version_id: Uuid,
+    pub(crate) caller: String,
+    /// The hosted agent that called.
+    pub(crate) agent_id: Option<AgentId>,
+    pub(crate) story_id: EventId,
+    /// That of its `action.requested`.
+    pub(crate) sequence_number: u64,
+    pub(crate) requires_approval: bool,
+    /// How long the receiver deduplicates, or 0.
+    pub(crate) idempotency_window_secs: u32,
+    pub(crate) created_at: Timestamp,
+    pub(crate) updated_at: Timestamp,
+    pub(crate) revision: i64,
+    pub(crate) state: CallState,
+    pub(crate) attempts: u32,
+    /// The job's claim and the start of the attempt that is in flight.
+    pub(crate) in_flight: Option<(u32, Timestamp)>,
+    /// The earliest time at which it may have taken effect.
+    pub(crate) uncertain_since: Option<Timestamp>,
+    /// A cancellation that waits for the attempt in flight.
+    pub(crate) cancellation: Option<CallProblem>,
+    /// It was retried by hand, possibly before its job had ended.
+    pub(crate) is_requeued: bool,
+    /// The event of its latest outcome.
+    pub(crate) outcome_id: Option<EventId>,
+    pub(crate) pending: Option<Pending>,
+}
+
+/// Events that must be appended before the call changes again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Pending {
+    Approval { workflow: String },
+    Outcome(Outcome),
+}
+
+/// The erasable part of an outcome event.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) error: Option<CallProblem>,
+    #[serde(flatten)]
+    pub(crate) response: Response,
+}
+
+impl CallRecord {
+    /// A call that was not final before a restore may have been sent in the history that was lost.
+    pub(crate) fn note_restore(&mut self, restored_at: Timestamp) {
+        if self.updated_at < restored_at && (self.state.is_open() || self.state == CallState::Failed) {
+            self.uncertain_since.get_or_insert(self.updated_at);
+        }
+    }
+
+    /// Starts an attempt, or ends the call. `has_begun` means that a native action can only be completed now.
+    pub(crate) fn dispatch(&mut self, claim: u32, has_begun: bool, now: Timestamp) {
+        self.abandon_attempt();
+        if let Some(problem) = self.cancellation.clone().filter(|_| !has_begun) {
+            self.end(CallState::Cancelled, problem);
+        } else if self.may_send(now) {
+            (self.state, self.in_flight, self.is_requeued) = (CallState::Running, Some((claim, now)), false);
+            self.attempts += 1;
+        } else {
+            let message = "it may have been sent before a crash, a timeout or a restore, and the receiver would not deduplicate it";
+            self.end(CallState::Unknown, CallProblem::new("OUTCOME_UNKNOWN", message));
+        }
+    }
+
+    /// Applies the end of an attempt. A success is evidence in every state; anything else counts only for the attempt in flight.
+    pub(crate) fn finish(&mut self, claim: u32, end: &AttemptEnd, has_begun: bool, now: Timestamp) {
+        match end {
+            AttemptEnd::Succeeded(_) => return self.succeed(),
+            _ if self.in_flight.is_none_or(|(current, _)| current != claim) => return,
+            AttemptEnd::Postponed => {
+                self.attempts -= 1;
+                if has_begun {
+                    return self.abandon_attempt();
+                }
+            }
+            AttemptEnd::Failed { problem, response, effect, is_retryable } => {
+                match effect {
+                    Effect::Possible => self.abandon_attempt(),
+                    Effect::NotThisAttempt => self.in_flight = None,
+                    Effect::Never => (self.in_flight, self.uncertain_since) = (None, None),
+                }
+                if self.cancellation.is_none() && !(*is_retryable && self.may_send(now)) {
+                    return self.end_with(
+                        CallState::Failed,
+                        Outcome { error: Some(problem.clone()), response: response.clone() },
+                    );
+                }
+            }
+        }
+        (self.state, self.in_flight) = (CallState::Waiting, None);
+        if let Some(problem) = self.cancellation.clone() {
+            self.end(CallState::Cancelled, problem);
+        }
+    }
+
+    /// Its `action.succeeded` must exist.
+    pub(crate) fn succeed(&mut self) {
+        (self.state, self.outcome_id) = (CallState::Succeeded, Some(success_id(self.id)));
+        (self.in_flight, self.uncertain_since, self.cancellation) = (None, None, None);
+    }
+
+    pub(crate) fn cancel(&mut self, problem: CallProblem) {
+        match self.state {
+            CallState::AwaitingApproval | CallState::Waiting | CallState::Failed => {
+                self.end(CallState::Cancelled, problem)
+            }
+            CallState::Running => self.cancellation = Some(problem),
+            CallState::Succeeded | CallState::Rejected | CallState::Cancelled | CallState::Unknown => {}
+        }
+    }
+
+    pub(crate) fn retry(&mut self, now: Timestamp) -> Result<(), &'static str> {
+        match self.state {
+            CallState::Unknown if !self.may_send(now) => {
+                return Err(
+                    "the receiver would not deduplicate it; check with the receiver, then resolve the call",
+                );
+            }
+            CallState::Failed | CallState::Unknown => {
+                (self.state, self.outcome_id, self.is_requeued) = (CallState::Waiting, None, true)
+            }
+            CallState::Waiting | CallState::Running => {}
+            _ => return Err("only a failed or unknown call can be retried"),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn resolve(&mut self, state: CallState, reason: String) -> Result<(), &'static str> {
+        if self.state != CallState::Unknown {
+            return Err("only an unknown call can be resolved");
+        }
+        self.uncertain_since = None;
+        self.end(state, CallProblem::new(RESOLVED, reason));
+        Ok(())
+    }
+
+    /// Ends the call in `state`, or as unknown if it may have taken effect.
+    pub(crate) fn end(&mut self, state: CallState, problem: CallProblem) {
+        self.end_with(state, Outcome { error: Some(problem), ..Outcome::default() });
+    }
+
+    pub(crate) fn is_native(&self) -> bool {
+        ActionKind::parse(&self.action_type).is_some()
+    }
+
+    pub(crate) fn is_queued(&self) -> bool {
+        matches!(self.state, CallState::Waiting | CallState::Running)
+    }
+
+    fn end_with(&mut self, state: CallState, outcome: Outcome) {
+        self.abandon_attempt();
+        self.state = if self.uncertain_since.is_some() { CallState::Unknown } else { state };
+        self.outcome_id =
+            Some(EventId::new(Uuid::new_v5(&self.id, format!("outcome/{}", self.revision).as_bytes())));
+        (self.pending, self.cancellation) = (Some(Pending::Outcome(outcome)), None);
+    }
+
+    fn abandon_attempt(&mut self) {
+        if let Some((_, began)) = self.in_flight.take() {
+            self.uncertain_since.get_or_insert(began);
+        }
+    }
+
+    fn may_send(&self, now: Timestamp) -> bool {
+        let window_micros = i64::from(self.idempotency_window_secs) * 1_000_000;
+        self.is_native()
+            || self.uncertain_since.is_none_or(|since| (now.micros() - since.micros()).max(0) < window_micros)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A call, and a receiver that remembers its key for the call's window.
+    #[derive(Clone)]
+    struct World {
+        call: CallRecord,
+        secs: i64,
+        effect_at: Option<i64>,
+        is_cancelled: bool,
+        /// The responses that workers have yet to report. One that never is stands for a crash.
+        responses: Vec<(u32, AttemptEnd)>,
+    }
+
+    impl World {
+        fn step(mut self, step: u8, claim: u32) -> Self {
+            let (now, problem) = (Timestamp::from_micros(self.secs * 1_000_000), CallProblem::new("", ""));
+            let failure = |effect, is_retryable| AttemptEnd::Failed {
+                problem: problem.clone(),
+                response: Response::default(),
+                effect,
+                is_retryable,
+            };
+            match step {
+                0..4 if self.call.is_queued() => {
+                    self.call.dispatch(claim, false, now);
+                    if self.call.state == CallState::Running {
+                        assert!(!self.is_cancelled, "sent after a cancellation");
+                        let is_remembered =
+                            |at| self.secs - at < i64::from(self.call.idempotency_window_secs);
+                        assert!(self.effect_at.is_none_or(is_remembered), "executed twice");
+                        self.effect_at = self.effect_at.or((step < 2).then_some(self.secs));
+                        let end = match step {
+                            0 => AttemptEnd::Succeeded(Response::default()),
+                            1 => failure(Effect::Possible, true),
+                            _ => failure(Effect::NotThisAttempt, step == 2),
+                        };
+                        self.responses.push((claim, end));
+                    }
+                }
+                4 => self
+                    .responses
+                    .pop()
+                    .into_iter()
+                    .for_each(|(claim, end)| self.call.finish(claim, &end, false, now)),
+                5 => {
+                    self.call.cancel(problem);
+                    self.is_cancelled = true;
+                }
+                6 if !self.call.is_queued() => self.is_cancelled &= self.call.retry(now).is_err(),
+                7 => self.secs += 10,
+                _ => {}
+            }
+            match self.call.state {
+                CallState::Failed | CallState::Cancelled => assert_eq!(self.effect_at, None),
+                CallState::Succeeded => assert!(self.effect_at.is_some()),
+                _ => {}
+            }
+            self
+        }
+
+        fn explore(self, depth: u32) {
+            (0..8).filter(|_| depth > 0).for_each(|step| self.clone().step(step, depth).explore(depth - 1));
+        }
+    }
+
+    #[test]
+    fn every_history_of_six_steps_keeps_the_guarantees() {
+        for window in [0, 10] {
+            let (id, at) = (Uuid::nil(), Timestamp::from_micros(0));
+            let call = json!({
+                "id": id, "tenant_id": id, "action": "", "action_type": "rest", "version_id": id, "caller": "", "story_id": id,
+                "sequence_number": 1, "requires_approval": false, "idempotency_window_secs": window, "created_at": at, "updated_at": at,
+                "revision": 1, "state": "waiting", "attempts": 0, "is_requeued": false,
+            });
+            let call = serde_json::from_str(&call.to_string()).unwrap();
+            World { call, secs: 0, effect_at: None, is_cancelled: false, responses: Vec::new() }.explore(6);
+        }
+    }
+}

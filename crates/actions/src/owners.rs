@@ -1,0 +1,48 @@
+//! Named actions as the owners of jobs.
+//!
+//! Each version of a definition is its own owner, so a worker's cache can be stale only in the secrets.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_deliveries::dispatch::CALL_OWNER;
+use bowline_deliveries::tables::BreakerSettings;
+use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
+use bowline_store::{LineStore, StoreError};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::tables::actions::{self, CHANGES};
+
+#[derive(Debug)]
+pub(crate) struct ActionOwners(pub(crate) Arc<dyn LineStore>);
+
+#[async_trait]
+impl JobOwners for ActionOwners {
+    fn kind(&self) -> OwnerKind {
+        CALL_OWNER
+    }
+
+    async fn owner(&self, id: Uuid) -> Result<Option<OwnerRecord>, StoreError> {
+        Ok(actions::of_version(&self.0.engine(), id).await?.map(|action| OwnerRecord {
+            actions: vec![action.record()],
+            tenant_id: action.tenant_id,
+            name: action.name,
+            is_enabled: true,
+            breaker: BreakerSettings::default(),
+        }))
+    }
+
+    fn revision(&self) -> u64 {
+        self.0.changes().epoch(CHANGES)
+    }
+
+    async fn changes(&self, _: u64) -> Result<OwnerChanges, StoreError> {
+        let revision = self.revision();
+        Ok(OwnerChanges { changed: actions::versions(&self.0.engine()).await?, revision })
+    }
+
+    fn example_event(&self) -> Value {
+        json!({})
+    }
+}

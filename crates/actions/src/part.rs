@@ -1,0 +1,123 @@
+//! Named actions as a part of the node.
+//!
+//! Every process can accept and dispatch calls. Gateways also serve the routes and run the reconciler.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_causation::{ActionKind, Automation};
+use bowline_deliveries::{DeliveryHandles, OwnersOf};
+use bowline_http::WaitingRequests;
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, Dependencies, Offer, Part, PartError, build_alone};
+use bowline_store::{EncodedColumn, Migration};
+
+use crate::lifecycle::CallRecord;
+use crate::owners::ActionOwners;
+use crate::routes::{ActionRoutes, routes};
+use crate::service::Service;
+use crate::tables::actions::{self, StoredAction};
+
+const NAME: &str = "actions";
+
+/// Requests that wait for a call at the same time.
+const WAITING_MAX: usize = 1_024;
+
+/// The subsystem of named actions.
+#[derive(Debug)]
+pub struct ActionsPart {
+    deliveries: Offer<DeliveryHandles>,
+}
+
+impl ActionsPart {
+    /// The owners of calls' jobs.
+    pub const OWNERS: OwnersOf = OwnersOf {
+        open: |store| Arc::new(ActionOwners(Arc::clone(store))),
+        count: |inspector| Box::pin(actions::count(inspector)),
+    };
+
+    /// These deliveries send the calls.
+    pub fn new(deliveries: Offer<DeliveryHandles>) -> Self {
+        Self { deliveries }
+    }
+}
+
+#[async_trait]
+impl Part for ActionsPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn migrations(&self) -> &'static [Migration] {
+        crate::tables::MIGRATIONS
+    }
+
+    fn encoded_columns(&self) -> &'static [EncodedColumn] {
+        &[
+            EncodedColumn {
+                table: "named_actions",
+                key: "action_id",
+                column: "details",
+                is_valid: |text| serde_json::from_str::<StoredAction>(text).is_ok(),
+            },
+            EncodedColumn {
+                table: "action_calls",
+                key: "call_id",
+                column: "details",
+                is_valid: |text| serde_json::from_str::<CallRecord>(text).is_ok(),
+            },
+        ]
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "Named actions and their calls."),
+        )
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        build_alone(self, dependencies).await
+    }
+
+    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
+        let (deliveries, service) =
+            (self.deliveries.take()?.deliveries, Arc::new(Service::new(automation.clone())));
+        deliveries.set_dispatcher(Arc::downgrade(&service) as _);
+        automation.register_calls(Arc::clone(&service) as _);
+        automation.register_eraser(Arc::clone(&service) as _);
+        automation.register(ActionKind::Named, Arc::clone(&service) as _);
+        let stopping = bowline_runtime::Shutdown::new();
+        let state = ActionRoutes {
+            service: Arc::clone(&service),
+            rules: deliveries.actions(),
+            waiting: WaitingRequests::new(WAITING_MAX),
+            stopping: stopping.clone(),
+        };
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(state)),
+            sealed_columns: vec![actions::sealed_secrets(deliveries.secrets_key())],
+            start: Box::new(move |tasks| {
+                let shutdown = tasks.followers.shutdown().clone();
+                tasks.followers.spawn(NAME, async move {
+                    tokio::select! {
+                        biased;
+                        () = shutdown.begun() => stopping.begin(),
+                        () = service.keep_reconciling() => {}
+                    }
+                    Ok::<_, PartError>(())
+                });
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
+}

@@ -1,0 +1,92 @@
+//! Settles the calls that no worker or request will continue.
+//!
+//! Any number of processes may run it. It does not poll a database without actions, and reads calls that await approval only
+//! after a definition has changed.
+
+use std::time::Duration;
+
+use bowline_causation::calls::{CallError, CallState};
+use bowline_deliveries::tables::JobState;
+use uuid::Uuid;
+
+use crate::lifecycle::CallRecord;
+use crate::service::{Service, job_problem, outdated};
+use crate::tables::actions::{self, CHANGES};
+use crate::tables::calls::{self, JobChange, Unsettled};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+impl Service {
+    pub(crate) async fn keep_reconciling(&self) {
+        let (mut changes, mut settled) = (self.journal().line().store.changes().watch_kind(CHANGES), None);
+        loop {
+            let epoch = Some(*changes.borrow_and_update());
+            if epoch != settled && actions::are_used(&self.engine).await.is_ok_and(|are_used| !are_used) {
+                changes.changed().await.ok();
+                continue;
+            }
+            if epoch != settled && self.settle_all(Unsettled::Outdated).await {
+                settled = epoch;
+            }
+            for kind in [Unsettled::Pending, Unsettled::WithoutJob] {
+                self.settle_all(kind).await;
+            }
+            tokio::time::timeout(INTERVAL, changes.changed()).await.ok();
+        }
+    }
+
+    /// Returns whether all were settled. One call's failure does not delay the others.
+    pub(crate) async fn settle_all(&self, kind: Unsettled) -> bool {
+        let (mut after, mut is_complete) = (Uuid::nil(), true);
+        loop {
+            let page = match calls::unsettled(&self.engine, kind, after).await {
+                Ok(page) => page,
+                Err(error) if error.is_known_absence() => return false,
+                Err(error) => {
+                    tracing::warn!(component = "actions", %error, "Unsettled calls cannot be read; retrying");
+                    return false;
+                }
+            };
+            let Some(last) = page.last() else { return is_complete };
+            after = last.id;
+            for call in page {
+                if let Err(error) = Box::pin(self.settle(kind, &call)).await {
+                    tracing::warn!(component = "actions", call_id = %call.id, %error, "A call cannot be settled; retrying");
+                    is_complete = false;
+                }
+            }
+        }
+    }
+
+    async fn settle(
+        &self,
+        kind: Unsettled,
+        &CallRecord { tenant_id, id, .. }: &CallRecord,
+    ) -> Result<(), CallError> {
+        match kind {
+            Unsettled::Pending => self.load(tenant_id, id).await.map(drop),
+            Unsettled::Outdated => self.cancel_call((tenant_id, id), outdated()).await.map(drop),
+            Unsettled::WithoutJob => self.follow_job(self.load(tenant_id, id).await?).await,
+        }
+    }
+
+    async fn follow_job(&self, before: CallRecord) -> Result<(), CallError> {
+        let (state, error) =
+            self.job(&before).await?.map_or((JobState::Dead, None), |job| (job.state, job.last_error));
+        if !before.is_queued() || matches!(state, JobState::Waiting | JobState::Running) {
+            return Ok(());
+        }
+        let mut call = before.clone();
+        if self.has_succeeded(&call).await? {
+            call.succeed();
+        } else if actions::of_version(&self.engine, call.version_id).await?.is_none() {
+            call.end(CallState::Cancelled, outdated());
+        } else if std::mem::take(&mut call.is_requeued) {
+            return Ok(self.save(&mut call, JobChange::Enqueue).await.map(drop)?);
+        } else {
+            let state = if state == JobState::Cancelled { CallState::Cancelled } else { CallState::Failed };
+            call.end(state, job_problem(error.as_deref().unwrap_or("its job was deleted")));
+        }
+        self.replace(&before, call).await.map(drop)
+    }
+}

@@ -1,0 +1,118 @@
+//! The responses of this subsystem, which the CLI reads. None contains a secret.
+
+pub use bowline_causation::calls::{Call, CallState};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
+
+use crate::tables::actions::StoredAction;
+
+/// A named action.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct NamedAction {
+    /// The name.
+    pub name: String,
+    /// The hash that its calls and their approvals name.
+    pub definition_hash: String,
+    /// What it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// `rest`, `mcp` or a native action.
+    pub action_type: String,
+    /// Its settings, with secrets masked.
+    #[schema(value_type = Object)]
+    pub config: Map<String, Value>,
+    /// The JSON Schema of its arguments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub input_schema: Option<Map<String, Value>>,
+    /// Who may call it.
+    pub callers: Vec<String>,
+    /// Which calls need approval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::definition::ApprovalRule>)]
+    pub approval: Option<Value>,
+    /// Whether the receiver deduplicates by the call's ID.
+    pub idempotent: bool,
+    /// How long it remembers that ID.
+    pub idempotency_window_secs: u32,
+    /// Unfinished calls per caller.
+    pub open_calls_max: u32,
+    /// Whether a call that an EVM log caused waits for its block's finality.
+    pub await_finality: bool,
+}
+
+/// An organization's settings for actions.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ActionSettings {
+    /// Whether triggers and agents may call contracts without a named action.
+    pub inline_contract_calls: bool,
+}
+
+/// Calls, newest first.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct CallPage {
+    /// The calls, without arguments and results.
+    #[schema(value_type = Vec<ActionCall>)]
+    pub data: Vec<Call>,
+    /// The `cursor` of the next page.
+    pub next: Option<String>,
+}
+
+/// A call of a named action.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "it describes `Call`, whose crate has no OpenAPI dependency")]
+pub(crate) struct ActionCall {
+    /// Also the receiver's idempotency key.
+    id: String,
+    /// The action's name.
+    action: String,
+    /// Who called.
+    caller: String,
+    /// `awaiting_approval`, `waiting`, `running`, `succeeded`, `failed`, `rejected`, `cancelled` or `unknown`.
+    state: String,
+    /// Its `action.requested`.
+    event_id: String,
+    /// The first event of its story.
+    story_id: String,
+    /// Its approval request, if it needs one.
+    approval_id: Option<String>,
+    /// Null in lists and after an erasure.
+    #[schema(value_type = Option<Object>)]
+    arguments: Option<Value>,
+    /// The receiver's response, as JSON or else as a string. Null in lists and after an erasure.
+    result: Value,
+    /// The status of that response.
+    http_status: Option<u16>,
+    /// The `code` and `message` of why it did not succeed, or is waiting.
+    #[schema(value_type = Option<Object>)]
+    error: Option<Value>,
+    /// The attempts that have passed dispatch.
+    attempts: u32,
+    /// When it was accepted.
+    #[schema(format = "date-time")]
+    created_at: String,
+    /// When it last changed.
+    #[schema(format = "date-time")]
+    updated_at: String,
+}
+
+impl From<StoredAction> for NamedAction {
+    fn from(StoredAction { name, hash, definition, .. }: StoredAction) -> Self {
+        Self {
+            name,
+            definition_hash: hash.to_string(),
+            description: definition.description,
+            action_type: definition.action_type,
+            config: definition.config,
+            input_schema: definition.input_schema,
+            callers: definition.callers,
+            approval: definition.approval.map(|rule| json!(rule)),
+            idempotent: definition.idempotent,
+            idempotency_window_secs: definition.idempotency_window_secs,
+            open_calls_max: definition.open_calls_max,
+            await_finality: definition.await_finality,
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Calls a named action, and reads and controls its calls.
+//!
+//! The caller is always the credential's identity, never a member of the request.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_causation::calls::{
+    Call, CallError, CallFilter, CallRequest, CallState, Calls as _, call_id, client_caller,
+};
+use bowline_http::{Access, ApiError, Data, JsonBody, Member, NoMembers, Params, PathParams, data, limit};
+use bowline_store::Permission;
+use bowline_types::{Code, EventId, TenantId, Timestamp, parse_foreign};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::{ActionRoutes, api_error};
+use crate::admission::{rejected, require_exact};
+use crate::responses::{ActionCall, CallPage};
+use crate::tables::calls;
+
+const WAIT_SECS_MAX: u64 = 25;
+
+/// A new call.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewActionCall {
+    /// They must match the action's `input_schema`.
+    #[schema(value_type = Object)]
+    arguments: Box<RawValue>,
+    /// 1 to 255 bytes. Repeating it returns the same call.
+    idempotency_key: String,
+    /// The event or call whose story it continues.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    caused_by: Option<EventId>,
+}
+
+/// The cancellation of a call.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CallCancellation {
+    /// Up to 1,000 bytes.
+    reason: Option<String>,
+}
+
+/// What happened to an unknown call.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CallResolution {
+    /// `succeeded` or `failed`.
+    #[serde(rename = "as")]
+    #[schema(value_type = String)]
+    state: CallState,
+    /// The evidence, in up to 1,000 bytes.
+    reason: String,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct WaitQuery {
+    /// Seconds to wait for the call to end. The node waits at most 25.
+    wait: Option<u64>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct CallQuery {
+    /// Only calls in this state.
+    #[param(value_type = Option<String>)]
+    state: Option<CallState>,
+    /// Only this action's calls.
+    action: Option<String>,
+    /// Only this story's calls.
+    #[param(value_type = Option<String>, format = "uuid")]
+    story_id: Option<EventId>,
+    /// 1 to 100; 20 by default.
+    limit: Option<usize>,
+    /// The previous page's `next`.
+    cursor: Option<String>,
+}
+
+/// Call a named action, or return the call that has this idempotency key.
+#[utoipa::path(post, path = "/api/v1/actions/{name}/calls", operation_id = "call_named_action", tag = "actions",
+    params(("name" = String, Path, description = "The action"),
+        WaitQuery,
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = NewActionCall,
+    responses((status = 200, description = "The call", body = Data<ActionCall>), (status = 404, description = "`RESOURCE_NOT_FOUND`"),
+        (status = 409, description = "`ALREADY_EXISTS`: the key was used with other arguments")))]
+pub(super) async fn create(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    access: Access,
+    PathParams(action): PathParams<String>,
+    Params(query): Params<WaitQuery>,
+    JsonBody(new): JsonBody<NewActionCall>,
+) -> Result<Json<Data<Call>>, ApiError> {
+    let tenant_id = member.one(Permission::Write)?;
+    let _waiting = query.admit(&state, tenant_id)?;
+    let request =
+        Box::pin(call_request(&state, &member, (tenant_id, action), new)).await.map_err(api_error)?;
+    let call = Box::pin(state.service.admit(request)).await.map_err(api_error)?;
+    query.wait(&state, &access, (tenant_id, call.id)).await
+}
+
+/// Retrieve a call.
+#[utoipa::path(get, path = "/api/v1/calls/{id}", operation_id = "get_action_call", tag = "actions",
+    params(("id" = String, Path, description = "The call"),
+        WaitQuery,
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    responses((status = 200, description = "The call", body = Data<ActionCall>), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn get(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    Params(query): Params<WaitQuery>,
+) -> Result<Json<Data<Call>>, ApiError> {
+    let tenant_id = member.one(Permission::Read)?;
+    let _waiting = query.admit(&state, tenant_id)?;
+    query.wait(&state, &access, (tenant_id, id)).await
+}
+
+/// List calls, newest first.
+#[utoipa::path(get, path = "/api/v1/calls", operation_id = "list_action_calls", tag = "actions",
+    params(CallQuery,
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    responses((status = 200, description = "A page of calls", body = CallPage)))]
+pub(super) async fn list(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    Params(query): Params<CallQuery>,
+) -> Result<Json<CallPage>, ApiError> {
+    let (tenant_id, limit) = (member.one(Permission::Read)?, limit(query.limit)?);
+    let parse = |cursor: String| {
+        let (micros, id) = cursor.split_once('_')?;
+        Some((Timestamp::from_micros(micros.parse().ok()?), id.parse().ok()?))
+    };
+    let before = query
+        .cursor
+        .map(|cursor| {
+            parse(cursor).ok_or_else(|| ApiError::field("cursor", "must be a previous page's `next`"))
+        })
+        .transpose()?;
+    let filter = CallFilter {
+        states: Vec::from_iter(query.state),
+        story_id: query.story_id,
+        action: query.action,
+        before,
+        limit: limit + 1,
+    };
+    let mut data = state.service.list(tenant_id, filter).await.map_err(api_error)?;
+    let has_more = data.len() > limit;
+    data.truncate(limit);
+    let next =
+        data.last().filter(|_| has_more).map(|last| format!("{}_{}", last.created_at.micros(), last.id));
+    Ok(Json(CallPage { data, next }))
+}
+
+/// Cancel a call. Check the returned state: an attempt in flight can still succeed, and a finished call is unchanged.
+#[utoipa::path(post, path = "/api/v1/calls/{id}/cancel", operation_id = "cancel_action_call", tag = "actions",
+    params(("id" = String, Path, description = "The call"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = CallCancellation,
+    responses((status = 200, description = "The call", body = Data<ActionCall>), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn cancel(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(request): JsonBody<CallCancellation>,
+) -> Result<Json<Data<Call>>, ApiError> {
+    let tenant_id = authorize(&state, &member, id).await?;
+    let reason = attributed(&member, request.reason.as_deref().unwrap_or("no reason was given"))?;
+    let call =
+        state.service.cancel(tenant_id, id, &format!("cancelled by {reason}")).await.map_err(api_error)?;
+    state.audit(&member, tenant_id, "call.cancellation_requested", id.to_string()).await;
+    Ok(data(call))
+}
+
+/// Retry a failed call, or an unknown one of an idempotent action.
+#[utoipa::path(post, path = "/api/v1/calls/{id}/retry", operation_id = "retry_action_call", tag = "actions",
+    params(("id" = String, Path, description = "The call"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = ref("#/components/schemas/NoMembers"),
+    responses((status = 200, description = "The call", body = Data<ActionCall>), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn retry(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Result<Json<Data<Call>>, ApiError> {
+    let tenant_id = authorize(&state, &member, id).await?;
+    let call = state.service.retry(tenant_id, id).await.map_err(api_error)?;
+    state.audit(&member, tenant_id, "call.retried", id.to_string()).await;
+    Ok(data(call))
+}
+
+/// Declare whether an unknown call took effect.
+#[utoipa::path(post, path = "/api/v1/calls/{id}/resolve", operation_id = "resolve_action_call", tag = "actions",
+    params(("id" = String, Path, description = "The call"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = CallResolution,
+    responses((status = 200, description = "The call", body = Data<ActionCall>), (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
+pub(super) async fn resolve(
+    State(state): State<ActionRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(request): JsonBody<CallResolution>,
+) -> Result<Json<Data<Call>>, ApiError> {
+    let (tenant_id, reason) = (member.one(Permission::Admin)?, attributed(&member, &request.reason)?);
+    if !matches!(request.state, CallState::Succeeded | CallState::Failed) {
+        return Err(ApiError::field("as", "must be `succeeded` or `failed`"));
+    }
+    let call = state
+        .service
+        .update((tenant_id, id), |call| call.resolve(request.state, reason.clone()))
+        .await
+        .map_err(api_error)?;
+    state.audit(&member, tenant_id, "call.resolved", id.to_string()).await;
+    state.service.describe(call).await.map(data).map_err(api_error)
+}
+
+impl WaitQuery {
+    fn admit(
+        &self,
+        state: &ActionRoutes,
+        tenant_id: TenantId,
+    ) -> Result<Option<bowline_http::Waiting>, ApiError> {
+        let busy = || {
+            ApiError::new(
+                Code::RateLimitExceeded,
+                "the organization has too many waiting requests; nothing was done",
+            )
+            .with_retry_after(1)
+        };
+        self.wait
+            .filter(|secs| *secs > 0)
+            .map(|_| state.waiting.admit(tenant_id).ok_or_else(busy))
+            .transpose()
+    }
+
+    async fn wait(
+        &self,
+        state: &ActionRoutes,
+        access: &Access,
+        (tenant_id, id): (TenantId, Uuid),
+    ) -> Result<Json<Data<Call>>, ApiError> {
+        let secs = self.wait.unwrap_or(0).min(WAIT_SECS_MAX).min(access.limits().request_secs_max * 5 / 6);
+        let call = tokio::select! {
+            call = state.service.get(tenant_id, id, Duration::from_secs(secs)) => call,
+            () = state.stopping.begun() => state.service.get(tenant_id, id, Duration::ZERO).await,
+        };
+        call.map(data).map_err(api_error)
+    }
+}
+
+async fn call_request(
+    state: &ActionRoutes,
+    member: &Member,
+    (tenant_id, action): (TenantId, String),
+    new: NewActionCall,
+) -> Result<CallRequest, CallError> {
+    require_exact(new.arguments.get())?;
+    let arguments = parse_foreign(new.arguments.get().as_bytes())
+        .map_err(|_| CallError::invalid("arguments", "must be an object"))?;
+    let (journal, (caller, via)) =
+        (state.service.journal(), client_caller(member.principal.agent_id, member.who()));
+    let id = call_id(tenant_id, &action, &caller, &new.idempotency_key);
+    let cause = match new.caused_by {
+        // A repetition returns its call even if the story has been cancelled since.
+        Some(cause) if calls::get(&state.service.engine, tenant_id, id).await?.is_none() => {
+            let unknown = || {
+                CallError::invalid(
+                    "caused_by",
+                    "must be the ID of exactly one event or call of this organization",
+                )
+            };
+            Some(journal.find_cause(tenant_id, cause).await?.ok_or_else(unknown)?)
+        }
+        _ => None,
+    };
+    let provenance = journal
+        .trace((tenant_id, EventId::new(id)), cause, via)
+        .await
+        .map_err(|error| rejected("caused_by", error))?;
+    Ok(CallRequest { tenant_id, action, caller, key: new.idempotency_key, arguments, provenance })
+}
+
+/// The organization, if the member made the call or is an administrator.
+async fn authorize(state: &ActionRoutes, member: &Member, id: Uuid) -> Result<TenantId, ApiError> {
+    let tenant_id = member.one(Permission::Write)?;
+    if state.service.load(tenant_id, id).await.map_err(api_error)?.caller
+        != client_caller(member.principal.agent_id, member.who()).0
+    {
+        member.principal.require(Permission::Admin)?;
+    }
+    Ok(tenant_id)
+}
+
+fn attributed(member: &Member, reason: &str) -> Result<String, ApiError> {
+    if reason.trim().is_empty() || reason.len() > 1_000 || reason.contains('\0') {
+        return Err(ApiError::field("reason", "must be 1 to 1,000 bytes of text"));
+    }
+    Ok(format!("{}: {reason}", member.who()))
+}

@@ -1,0 +1,63 @@
+//! Named actions over HTTP. Every route needs a credential for a whole organization.
+
+mod applied_files;
+mod calls;
+mod definitions;
+
+use std::sync::Arc;
+
+use bowline_causation::calls::CallError;
+use bowline_deliveries::ActionRules;
+use bowline_http::{Action, ApiError, Member, Routes, WaitingRequests, routes};
+use bowline_runtime::Shutdown;
+use bowline_types::{Code, TenantId};
+use serde_json::json;
+
+use crate::service::Service;
+
+#[derive(Debug, Clone)]
+pub(crate) struct ActionRoutes {
+    pub(crate) service: Arc<Service>,
+    pub(crate) rules: Arc<dyn ActionRules>,
+    pub(crate) waiting: WaitingRequests,
+    /// Ends all waits.
+    pub(crate) stopping: Shutdown,
+}
+
+pub(crate) fn routes() -> Routes<ActionRoutes> {
+    Routes::default()
+        .with(routes!(definitions::list))
+        .with(routes!(definitions::get, definitions::put, definitions::delete))
+        .with(routes!(definitions::check))
+        .with(routes!(definitions::settings, definitions::put_settings))
+        .with(routes!(calls::create))
+        .with(routes!(calls::list))
+        .with(routes!(calls::get))
+        .with(routes!(calls::cancel))
+        .with(routes!(calls::retry))
+        .with(routes!(calls::resolve))
+        .with(routes!(applied_files::list))
+        .with(routes!(applied_files::put))
+}
+
+impl ActionRoutes {
+    async fn audit(&self, member: &Member, tenant_id: TenantId, name: &'static str, subject: String) {
+        let store = self.service.journal().line().store.as_ref();
+        member.principal.record(store, self.service.now(), Action { tenant_id, name, subject }).await;
+    }
+}
+
+fn api_error(error: CallError) -> ApiError {
+    match error {
+        CallError::Invalid { field, problem } => ApiError::field(&field, problem),
+        CallError::NotFound(message) => ApiError::new(Code::ResourceNotFound, message),
+        CallError::Forbidden(message) => {
+            ApiError::auth(Code::InsufficientPermissions, "insufficient_permissions", message)
+        }
+        CallError::KeyReused(message) => ApiError::new(Code::AlreadyExists, message),
+        CallError::Quota(message) => ApiError::new(Code::RateLimitExceeded, message)
+            .with_details(json!({ "reason": "open_calls" }))
+            .with_retry_after(5),
+        CallError::Interrupted(message) => ApiError::new(Code::ServiceUnavailable, message),
+    }
+}

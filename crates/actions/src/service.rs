@@ -1,0 +1,256 @@
+//! What named actions offer to the routes and the other subsystems.
+//!
+//! A call that waits for a person has no job, task or memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_causation::call::{approval_id, request_id};
+use bowline_causation::calls::{
+    Call, CallError, CallFilter, CallProblem, CallRequest, CallState, CallableAction, Calls,
+};
+use bowline_causation::{
+    ActionError, ActionHandler, ActionRequest, Automation, CopyEraser, Journal, names, parse_arguments,
+};
+use bowline_deliveries::tables::{JobFilter, JobRecord, JobStore};
+use bowline_store::{Engine, StoreError, StoredEvent};
+use bowline_types::{StreamId, TenantId, Timestamp, parse_foreign};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::broadcast;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use crate::admission::Admission;
+use crate::lifecycle::{CallRecord, Outcome};
+use crate::responses::ActionSettings;
+use crate::tables::{actions, calls, documents};
+use crate::transitions::Request;
+
+/// A waiting request polls for the changes of other processes, with backoff between these.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) automation: Automation,
+    pub(crate) engine: Engine,
+    pub(crate) admission: Admission,
+    /// The calls that this process ends.
+    pub(crate) ended: broadcast::Sender<Uuid>,
+    jobs: Arc<dyn JobStore>,
+}
+
+impl Service {
+    pub(crate) fn new(automation: Automation) -> Self {
+        let engine = automation.journal().line().store.engine();
+        let jobs = bowline_deliveries::tables::open(&engine);
+        Self { automation, engine, admission: Admission::default(), ended: broadcast::Sender::new(256), jobs }
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        self.automation.journal()
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.journal().line().clock.now()
+    }
+
+    pub(crate) async fn job(&self, call: &CallRecord) -> Result<Option<JobRecord>, StoreError> {
+        Ok(self.jobs.jobs(JobFilter { job_id: Some(call.id), limit: 1, ..JobFilter::default() }).await?.pop())
+    }
+
+    /// A call with its arguments and result.
+    pub(crate) async fn describe(&self, call: CallRecord) -> Result<Call, CallError> {
+        let (request, outcome) = (self.request(&call).await?, self.outcome(&call).await?);
+        let result = outcome
+            .response
+            .result
+            .clone()
+            .map(|text| parse_foreign(text.as_bytes()).unwrap_or(Value::String(text)));
+        Ok(Call {
+            arguments: request.payload.map(|request| request.arguments),
+            result,
+            ..summary(call, outcome)
+        })
+    }
+
+    async fn outcome(&self, call: &CallRecord) -> Result<Outcome, StoreError> {
+        let event = match call.outcome_id {
+            Some(id) => self.journal().get(call.tenant_id, id).await?,
+            None if call.state == CallState::Waiting => {
+                let error =
+                    self.job(call).await?.and_then(|job| job.last_error).filter(|_| !call.is_requeued);
+                return Ok(Outcome { error: error.as_deref().map(job_problem), ..Outcome::default() });
+            }
+            None => None,
+        };
+        match event {
+            Some(event) if event.envelope.payload.is_removed() => {
+                Ok(Outcome { error: Some(erased()), ..Outcome::default() })
+            }
+            Some(event) => Journal::payload(&event),
+            None => Ok(Outcome::default()),
+        }
+    }
+}
+
+#[async_trait]
+impl Calls for Service {
+    async fn call(&self, request: CallRequest) -> Result<Call, CallError> {
+        self.describe(Box::pin(self.admit(request)).await?).await
+    }
+
+    async fn get(&self, tenant_id: TenantId, id: Uuid, wait: Duration) -> Result<Call, CallError> {
+        let (deadline, mut ended, mut poll) = (Instant::now() + wait, self.ended.subscribe(), POLL_MIN);
+        loop {
+            let call = self.load(tenant_id, id).await?;
+            if !call.state.is_open() || Instant::now() >= deadline {
+                return self.describe(call).await;
+            }
+            let has_ended = async { while ended.recv().await.is_ok_and(|other| other != id) {} };
+            timeout_at(deadline.min(Instant::now() + poll), has_ended).await.ok();
+            poll = POLL_MAX.min(poll * 2);
+        }
+    }
+
+    async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError> {
+        let mut listed = Vec::new();
+        for call in calls::list(&self.engine, tenant_id, filter).await? {
+            let outcome = if call.state == CallState::Succeeded {
+                Outcome::default()
+            } else {
+                self.outcome(&call).await?
+            };
+            listed.push(summary(call, outcome));
+        }
+        Ok(listed)
+    }
+
+    async fn cancel(&self, tenant_id: TenantId, id: Uuid, reason: &str) -> Result<Call, CallError> {
+        self.describe(self.cancel_call((tenant_id, id), CallProblem::new("CANCELLED", reason)).await?).await
+    }
+
+    async fn retry(&self, tenant_id: TenantId, id: Uuid) -> Result<Call, CallError> {
+        if actions::of_version(&self.engine, self.load(tenant_id, id).await?.version_id).await?.is_none() {
+            return Err(CallError::invalid(
+                "id",
+                "its action was changed or deleted; cancel or resolve it, and call with a new key",
+            ));
+        }
+        self.describe(self.update((tenant_id, id), |call| call.retry(self.now())).await?).await
+    }
+
+    async fn callable(&self, tenant_id: TenantId, caller: &str) -> Result<Vec<CallableAction>, CallError> {
+        let permitted = actions::list(&self.engine, tenant_id)
+            .await?
+            .into_iter()
+            .filter(|action| action.definition.permits(caller));
+        Ok(permitted
+            .map(|action| CallableAction {
+                name: action.name,
+                description: action.definition.description,
+                input_schema: action.definition.input_schema,
+            })
+            .collect())
+    }
+
+    async fn approval_ended(&self, tenant_id: TenantId, id: Uuid) -> Result<(), CallError> {
+        let call = calls::get(&self.engine, tenant_id, id).await?;
+        let Some(call) = call.filter(|call| call.state == CallState::AwaitingApproval) else { return Ok(()) };
+        let denial = self.approved_path(&call, &self.request(&call).await?).await?.err();
+        let decide = |call: &mut CallRecord| {
+            match denial.clone() {
+                _ if call.state != CallState::AwaitingApproval => {}
+                Some((state, problem)) => call.end(state, problem),
+                None => call.state = CallState::Waiting,
+            }
+            Ok(())
+        };
+        self.update((tenant_id, id), decide).await.map(drop)
+    }
+
+    async fn allows_inline_contract_calls(&self, tenant_id: TenantId) -> Result<bool, StoreError> {
+        let stored: Vec<ActionSettings> =
+            documents::list(&self.engine, tenant_id, documents::SETTINGS).await?;
+        Ok(stored.iter().all(|settings| settings.inline_contract_calls))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TriggerCall {
+    action: String,
+    #[serde(default)]
+    arguments: Map<String, Value>,
+}
+
+#[async_trait]
+impl ActionHandler for Service {
+    async fn perform(&self, request: &ActionRequest) -> Result<Value, ActionError> {
+        let (TriggerCall { action, arguments }, provenance) =
+            (parse_arguments(&request.arguments)?, request.provenance.clone());
+        let trigger = provenance.caused_by.via.as_ref().filter(|via| via.kind == "trigger");
+        let trigger = trigger.ok_or_else(|| {
+            ActionError::Rejected("only a trigger can use the action type `named`".to_owned())
+        })?;
+        let (caller, key) = (format!("trigger:{}", trigger.name), request.key.to_string());
+        let new = CallRequest { tenant_id: request.tenant_id, action, caller, key, arguments, provenance };
+        Ok(json!({ "call_id": Box::pin(self.admit(new)).await?.id }))
+    }
+}
+
+#[async_trait]
+impl CopyEraser for Service {
+    async fn before_removal(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
+        for event in events {
+            if (stream.store_id, event.envelope.event_type.as_str())
+                == (names::JOURNAL_STORE, names::ACTION_REQUESTED)
+                && let Some(request) = Request::of(event.clone())?.payload
+                && let Err(CallError::Interrupted(problem)) =
+                    self.cancel_call((stream.tenant_id, request.call_id), erased()).await
+            {
+                return Err(StoreError::Unavailable(problem));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn summary(call: CallRecord, outcome: Outcome) -> Call {
+    Call {
+        id: call.id,
+        action: call.action,
+        caller: call.caller,
+        state: call.state,
+        event_id: request_id(call.id),
+        story_id: call.story_id,
+        approval_id: call.requires_approval.then(|| approval_id(request_id(call.id))),
+        arguments: None,
+        result: None,
+        http_status: outcome.response.http_status,
+        error: outcome.error.filter(|_| call.state != CallState::Succeeded),
+        attempts: call.attempts,
+        created_at: call.created_at,
+        updated_at: call.updated_at,
+    }
+}
+
+/// Splits a job's `CODE: message`.
+pub(crate) fn job_problem(error: &str) -> CallProblem {
+    let (code, message) = error.split_once(": ").unwrap_or(("JOB", error));
+    CallProblem::new(code, message)
+}
+
+pub(crate) fn erased() -> CallProblem {
+    CallProblem::new("ERASED", "its data was erased")
+}
+
+pub(crate) fn outdated() -> CallProblem {
+    CallProblem::new("DEFINITION_CHANGED", "its action was changed or deleted")
+}
+
+pub(crate) fn no_such_action() -> CallError {
+    CallError::NotFound("the organization has no action with that name".to_owned())
+}

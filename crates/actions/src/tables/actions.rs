@@ -1,0 +1,162 @@
+//! The definitions of named actions, with their secrets encrypted.
+
+use bowline_deliveries::reseal_action;
+use bowline_deliveries::tables::ActionRecord;
+use bowline_runtime::RotatingKey;
+use bowline_store::sealed_columns::{SealedColumn, Statements};
+use bowline_store::{ChangeKind, Diagnostics, Engine, Reader, StoreError};
+use bowline_types::TenantId;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{Bind, decode, read, write};
+use crate::definition::Definition;
+
+pub(crate) const CHANGES: ChangeKind = ChangeKind::new("named_actions");
+pub(crate) const ACTIONS_MAX: i64 = 200;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredAction {
+    pub(crate) tenant_id: TenantId,
+    pub(crate) name: String,
+    /// Random, so that no worker has cached another definition under it.
+    pub(crate) version_id: Uuid,
+    pub(crate) hash: Hash,
+    pub(crate) definition: Definition,
+    #[serde(skip)]
+    pub(crate) sealed: Option<Vec<u8>>,
+}
+
+impl StoredAction {
+    pub(crate) fn record(&self) -> ActionRecord {
+        ActionRecord {
+            action_id: action_id(self.tenant_id, &self.name),
+            action_type: self.definition.action_type.clone(),
+            priority: 0,
+            config: json!(self.definition.config).to_string(),
+            sealed: self.sealed.clone(),
+        }
+    }
+}
+
+pub(crate) fn action_id(tenant_id: TenantId, name: &str) -> Uuid {
+    Uuid::new_v5(&tenant_id.uuid(), format!("action/{name}").as_bytes())
+}
+
+pub(crate) async fn get(
+    engine: &Engine,
+    tenant_id: TenantId,
+    name: &str,
+) -> Result<Option<StoredAction>, StoreError> {
+    Ok(select(engine, "action_id", action_id(tenant_id, name)).await?.pop())
+}
+
+pub(crate) async fn of_version(
+    engine: &Engine,
+    version_id: Uuid,
+) -> Result<Option<StoredAction>, StoreError> {
+    Ok(select(engine, "version_id", version_id).await?.pop())
+}
+
+pub(crate) async fn list(engine: &Engine, tenant_id: TenantId) -> Result<Vec<StoredAction>, StoreError> {
+    let mut actions = select(engine, "tenant_id", tenant_id.uuid()).await?;
+    actions.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(actions)
+}
+
+/// The versions of all organizations' actions.
+pub(crate) async fn versions(engine: &Engine) -> Result<Vec<Uuid>, StoreError> {
+    let sql = match engine {
+        Engine::Sqlite(_) => "SELECT hex(version_id) FROM named_actions",
+        Engine::Postgres(_) => "SELECT version_id::text FROM named_actions",
+    };
+    read(engine, sql, Vec::new())
+        .await?
+        .iter()
+        .map(|(id, _)| id.parse().map_err(StoreError::damaged))
+        .collect()
+}
+
+/// Whether the database has an action or a call.
+pub(crate) async fn are_used(engine: &Engine) -> Result<bool, StoreError> {
+    let sql = "SELECT '' WHERE EXISTS (SELECT 1 FROM named_actions) OR EXISTS (SELECT 1 FROM action_calls)";
+    Ok(!read(engine, sql, Vec::new()).await?.is_empty())
+}
+
+/// Returns false if the organization has [`ACTIONS_MAX`] others.
+pub(crate) async fn put(engine: &Engine, action: &StoredAction) -> Result<bool, StoreError> {
+    const SQL: &str = "INSERT INTO named_actions SELECT $1, $2, $3, $4, $5
+        WHERE (SELECT count(*) FROM named_actions WHERE tenant_id = $2 AND action_id <> $1) < $6
+        ON CONFLICT (action_id) DO UPDATE SET version_id = $3, details = $4, sealed = $5 RETURNING ''";
+    let mut binds = Vec::from(
+        [action_id(action.tenant_id, &action.name), action.tenant_id.uuid(), action.version_id].map(Bind::Id),
+    );
+    binds.extend([
+        Bind::Text(json!(action).to_string()),
+        Bind::Bytes(action.sealed.clone()),
+        Bind::Number(ACTIONS_MAX),
+    ]);
+    change(engine, SQL, binds).await
+}
+
+pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: &str) -> Result<bool, StoreError> {
+    change(
+        engine,
+        "DELETE FROM named_actions WHERE action_id = $1 RETURNING ''",
+        vec![Bind::Id(action_id(tenant_id, name))],
+    )
+    .await
+}
+
+pub(crate) fn sealed_secrets(key: RotatingKey) -> SealedColumn {
+    SealedColumn {
+        table: "named_actions",
+        sqlite: Statements {
+            page: "SELECT action_id, action_id, tenant_id, sealed FROM named_actions
+                 WHERE (action_id, action_id) > (?1, ?2) AND sealed IS NOT NULL ORDER BY 1 LIMIT 200",
+            replace: "UPDATE named_actions SET sealed = ?4 WHERE action_id = ?1 AND action_id = ?2 AND sealed = ?3",
+        },
+        postgres: Statements {
+            page: "SELECT action_id, uuid_send(action_id), tenant_id, sealed FROM named_actions
+                 WHERE (action_id, uuid_send(action_id)) > ($1, $2) AND sealed IS NOT NULL ORDER BY 1 LIMIT 200",
+            replace: "UPDATE named_actions SET sealed = $4 WHERE action_id = $1 AND uuid_send(action_id) = $2 AND sealed = $3",
+        },
+        key,
+        reseal: |key, row| reseal_action(key, TenantId::new(row.tenant), row.owner, &row.value),
+    }
+}
+
+async fn select(engine: &Engine, column: &str, id: Uuid) -> Result<Vec<StoredAction>, StoreError> {
+    let rows = read(
+        engine,
+        format!("SELECT details, sealed FROM named_actions WHERE {column} = $1"),
+        vec![Bind::Id(id)],
+    )
+    .await?;
+    rows.iter().map(|row| Ok(StoredAction { sealed: row.1.clone(), ..decode(row)? })).collect()
+}
+
+async fn change(engine: &Engine, sql: &'static str, binds: Vec<Bind>) -> Result<bool, StoreError> {
+    let changed = engine.transact(move |tx| {
+        tx.raise(CHANGES);
+        Box::pin(write(tx, sql, binds))
+    });
+    changed.await
+}
+
+/// The number of actions, for the doctor.
+pub(crate) async fn count(inspector: &dyn Diagnostics) -> Result<u64, StoreError> {
+    const SQL: &str = "SELECT CAST(count(*) AS text) FROM named_actions";
+    let rows = match inspector.reader().await? {
+        Reader::Sqlite(file) => {
+            file.run(|connection| Ok(super::on_sqlite(connection, SQL, Vec::new())?)).await?
+        }
+        Reader::Postgres(mut connection) => {
+            let connection: &mut sqlx::PgConnection = &mut connection;
+            super::on_postgres(connection, SQL.to_owned(), Vec::new()).await?
+        }
+    };
+    rows.iter().map(decode::<u64>).sum()
+}

@@ -1,0 +1,191 @@
+//! The rows of calls. A row and its job change in one transaction.
+//!
+//! Rows are kept as long as events, so a key never expires.
+
+use std::cmp::Reverse;
+
+use bowline_causation::Journal;
+use bowline_causation::call::request_id;
+use bowline_causation::calls::{CallFilter, CallState};
+use bowline_deliveries::JobOwner;
+use bowline_deliveries::dispatch::{AGENT_CALL, CALL_OWNER};
+use bowline_deliveries::tables::{self as jobs, JOBS, NewJob, control};
+use bowline_store::{Engine, StoreError};
+use bowline_types::TenantId;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::actions::action_id;
+use super::{Bind, decode, read, write};
+use crate::lifecycle::CallRecord;
+
+const OPEN: &str = "state IN ('awaiting_approval', 'waiting', 'running')";
+
+/// What happens to a call's job when its row is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobChange {
+    Keep,
+    Enqueue,
+    Withdraw,
+}
+
+/// Calls that nothing else would continue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Unsettled {
+    /// A process ended before it wrote an event.
+    Pending,
+    /// The job ended outside of dispatch.
+    WithoutJob,
+    /// The definition has changed.
+    Outdated,
+}
+
+pub(crate) async fn get(
+    engine: &Engine,
+    tenant_id: TenantId,
+    id: Uuid,
+) -> Result<Option<CallRecord>, StoreError> {
+    Ok(select(engine, "call_id = $1", vec![Bind::Id(id)])
+        .await?
+        .pop()
+        .filter(|call| call.tenant_id == tenant_id))
+}
+
+/// Inserts revision 1, or replaces the previous revision. Returns false if another writer was faster.
+pub(crate) async fn save(engine: &Engine, call: &CallRecord, change: JobChange) -> Result<bool, StoreError> {
+    const SQL: &str = "INSERT INTO action_calls VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
+        ON CONFLICT (call_id) DO UPDATE SET revision = $8, state = $9, has_pending = $10, details = $11
+        WHERE action_calls.revision = $8 - 1 RETURNING ''";
+    let ids = [
+        call.id,
+        call.tenant_id.uuid(),
+        action_id(call.tenant_id, &call.action),
+        call.version_id,
+        call.story_id.uuid(),
+    ];
+    let mut binds = Vec::from(ids.map(Bind::Id));
+    binds.extend([
+        Bind::Text(call.caller.clone()),
+        Bind::Number(call.created_at.micros()),
+        Bind::Number(call.revision),
+        Bind::Text(call.state.as_str().to_owned()),
+        Bind::Number(call.pending.is_some().into()),
+        Bind::Text(json!(call).to_string()),
+    ]);
+    let (job, id, now) = ([job_of(call)], call.id, call.updated_at);
+    let saved = engine.transact_grouped(move |tx| {
+        Box::pin(async move {
+            let tags =
+                if change == JobChange::Enqueue { Some(jobs::lock_tags(tx, &job).await?) } else { None };
+            if !write(tx, SQL, binds).await? {
+                return Ok(false);
+            }
+            if change == JobChange::Withdraw {
+                control::withdraw(tx, id, now).await?;
+            } else if let Some(tags) = tags
+                && jobs::insert(tx, tags, &job, now).await? == 0
+                && control::revive(tx, id, now).await?
+            {
+                tx.raise(JOBS);
+            }
+            Ok(true)
+        })
+    });
+    saved.await
+}
+
+pub(crate) async fn count_open(engine: &Engine, action_id: Uuid, caller: &str) -> Result<u64, StoreError> {
+    let sql = format!(
+        "SELECT CAST(count(*) AS text) FROM action_calls WHERE action_id = $1 AND caller = $2 AND {OPEN}"
+    );
+    read(engine, sql, vec![Bind::Id(action_id), Bind::Text(caller.to_owned())])
+        .await?
+        .iter()
+        .map(decode::<u64>)
+        .sum()
+}
+
+pub(crate) async fn list(
+    engine: &Engine,
+    tenant_id: TenantId,
+    filter: CallFilter,
+) -> Result<Vec<CallRecord>, StoreError> {
+    let states = if filter.states.is_empty() { CallState::ALL.to_vec() } else { filter.states };
+    let (at, id) = filter.before.map_or((i64::MAX, Uuid::max()), |(at, id)| (at.micros(), id));
+    // One index serves each state in order, and another a whole story. `|| ''` and `coalesce` keep the planners on the second.
+    let (states_per_query, column) =
+        if filter.story_id.is_some() { (states.len(), "state || ''") } else { (1, "state") };
+    let mut calls = Vec::new();
+    for states in states.chunks(states_per_query) {
+        let names: Vec<_> = states.iter().map(|state| state.as_str()).collect();
+        let mut sql = format!("{column} IN ('{}') AND (created_at, call_id) < ($1, $2)", names.join("', '"));
+        let mut binds = vec![
+            Bind::Number(at),
+            Bind::Id(id),
+            Bind::Number(i64::try_from(filter.limit).unwrap_or(i64::MAX)),
+        ];
+        let tenant = if filter.story_id.is_some() { "coalesce(tenant_id, tenant_id)" } else { "tenant_id" };
+        let action = filter.action.as_ref().map(|name| action_id(tenant_id, name));
+        for (column, id) in [
+            (tenant, Some(tenant_id.uuid())),
+            ("story_id", filter.story_id.map(|id| id.uuid())),
+            ("action_id", action),
+        ] {
+            if let Some(id) = id {
+                binds.push(Bind::Id(id));
+                sql += &format!(" AND {column} = ${}", binds.len());
+            }
+        }
+        calls.extend(
+            select(engine, &format!("{sql} ORDER BY created_at DESC, call_id DESC LIMIT $3"), binds).await?,
+        );
+    }
+    calls.sort_by_key(|call| Reverse((call.created_at, call.id, call.revision)));
+    calls.dedup_by_key(|call| call.id);
+    calls.truncate(filter.limit);
+    Ok(calls)
+}
+
+/// The next 100 after an ID.
+pub(crate) async fn unsettled(
+    engine: &Engine,
+    kind: Unsettled,
+    after: Uuid,
+) -> Result<Vec<CallRecord>, StoreError> {
+    let condition = match kind {
+        Unsettled::Pending => "has_pending = 1".to_owned(),
+        Unsettled::WithoutJob => "state IN ('waiting', 'running')
+            AND NOT EXISTS (SELECT 1 FROM action_jobs j WHERE j.job_id = call_id AND j.state IN ('waiting', 'running'))".to_owned(),
+        Unsettled::Outdated => format!(
+            "call_id IN (SELECT call_id FROM action_calls WHERE {OPEN} AND version_id NOT IN (SELECT version_id FROM named_actions))"
+        ),
+    };
+    select(engine, &format!("{condition} AND call_id > $1 ORDER BY call_id LIMIT 100"), vec![Bind::Id(after)])
+        .await
+}
+
+async fn select(engine: &Engine, condition: &str, binds: Vec<Bind>) -> Result<Vec<CallRecord>, StoreError> {
+    read(engine, format!("SELECT details FROM action_calls WHERE {condition}"), binds)
+        .await?
+        .iter()
+        .map(decode)
+        .collect()
+}
+
+fn job_of(call: &CallRecord) -> NewJob {
+    let action_type = if call.agent_id.is_some() { AGENT_CALL } else { &call.action_type };
+    NewJob {
+        job_id: call.id,
+        tenant_id: call.tenant_id,
+        owner: JobOwner { kind: CALL_OWNER, id: call.version_id },
+        // A worker without agents excludes their calls by this ID.
+        action_id: Uuid::new_v5(&call.version_id, action_type.as_bytes()),
+        action_type: action_type.to_owned(),
+        priority: 0,
+        stream: Journal::stream(call.tenant_id),
+        sequence_number: call.sequence_number,
+        event_id: request_id(call.id),
+        occurrence: call.id,
+        event: "{}".into(),
+    }
+}

@@ -1,0 +1,175 @@
+//! Writes the changes of a call, and appends the events that follow from them.
+//!
+//! The row changes first and lists its pending event, so no event reports a change that lost a race. Whoever reads the row next
+//! appends that event if its writer could not.
+
+use bowline_causation::call::{Requested, request_id, success_id};
+use bowline_causation::calls::{CallError, CallProblem, CallState};
+use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
+use bowline_deliveries::dispatch::Response;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{EventId, TenantId};
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::lifecycle::{CallRecord, Outcome, Pending, RESOLVED};
+use crate::service::Service;
+use crate::tables::calls::{self, JobChange};
+
+/// A call's `action.requested`.
+pub(crate) struct Request {
+    pub(crate) event: StoredEvent,
+    /// `None` after an erasure.
+    pub(crate) payload: Option<Requested>,
+}
+
+impl Service {
+    /// A call without pending events.
+    pub(crate) async fn load(&self, tenant_id: TenantId, id: Uuid) -> Result<CallRecord, CallError> {
+        loop {
+            let found = calls::get(&self.engine, tenant_id, id).await?;
+            let mut call = found
+                .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
+            if let Some(at) = self.engine.continuity().restored_at() {
+                call.note_restore(at);
+            }
+            let Some(pending) = call.pending.take() else { return Ok(call) };
+            Box::pin(self.append_pending(&mut call, pending)).await?;
+            self.save(&mut call, JobChange::Keep).await?;
+        }
+    }
+
+    /// Applies a change to the current revision of a call.
+    pub(crate) async fn update(
+        &self,
+        (tenant_id, id): (TenantId, Uuid),
+        change: impl Fn(&mut CallRecord) -> Result<(), &'static str> + Send,
+    ) -> Result<CallRecord, CallError> {
+        loop {
+            let before = self.load(tenant_id, id).await?;
+            let mut call = before.clone();
+            change(&mut call).map_err(|problem| CallError::invalid("id", problem))?;
+            if let Some(saved) = self.replace(&before, call).await? {
+                return Ok(saved);
+            }
+        }
+    }
+
+    /// Returns `None` if the call has changed since `before`.
+    pub(crate) async fn replace(
+        &self,
+        before: &CallRecord,
+        mut call: CallRecord,
+    ) -> Result<Option<CallRecord>, CallError> {
+        let job = match (before.state, call.state) {
+            _ if call == *before => return Ok(Some(call)),
+            _ if call.is_queued() && !before.is_queued() => JobChange::Enqueue,
+            (CallState::Unknown, _) | (_, CallState::Cancelled) => JobChange::Withdraw,
+            _ => JobChange::Keep,
+        };
+        match self.save(&mut call, job).await? {
+            true if call.pending.is_some() => self.load(call.tenant_id, call.id).await.map(Some),
+            is_saved => Ok(is_saved.then_some(call)),
+        }
+    }
+
+    pub(crate) async fn save(&self, call: &mut CallRecord, job: JobChange) -> Result<bool, StoreError> {
+        // A slow clock must not make the change look older than a restore.
+        call.updated_at = self.engine.continuity().restored_at().map_or(self.now(), |at| at.max(self.now()));
+        call.revision += 1;
+        let is_saved = calls::save(&self.engine, call, job).await?;
+        if !call.state.is_open() && call.pending.is_none() {
+            self.ended.send(call.id).ok();
+        }
+        Ok(is_saved)
+    }
+
+    pub(crate) async fn cancel_call(
+        &self,
+        call: (TenantId, Uuid),
+        problem: CallProblem,
+    ) -> Result<CallRecord, CallError> {
+        let cancel = |call: &mut CallRecord| {
+            call.cancel(problem.clone());
+            Ok(())
+        };
+        self.update(call, cancel).await
+    }
+
+    /// A success needs no race to be won, so its event comes first.
+    pub(crate) async fn append_success(
+        &self,
+        call: &CallRecord,
+        response: Response,
+    ) -> Result<(), CallError> {
+        let succeeded = CallRecord { state: CallState::Succeeded, ..call.clone() };
+        Box::pin(self.append_outcome(&succeeded, success_id(call.id), Outcome { error: None, response }))
+            .await
+    }
+
+    pub(crate) async fn request(&self, call: &CallRecord) -> Result<Request, StoreError> {
+        let event = self.journal().get(call.tenant_id, request_id(call.id)).await?;
+        Request::of(event.ok_or_else(|| StoreError::damaged(format!("call {} has no request", call.id)))?)
+    }
+
+    async fn append_pending(&self, call: &mut CallRecord, pending: Pending) -> Result<(), CallError> {
+        match pending {
+            Pending::Approval { workflow } => match self.start_approval(call, workflow).await {
+                Err(ActionError::Rejected(problem)) => {
+                    call.end(CallState::Cancelled, CallProblem::new("APPROVAL_UNAVAILABLE", problem))
+                }
+                started => started?,
+            },
+            Pending::Outcome(outcome) => {
+                let event_id = call
+                    .outcome_id
+                    .ok_or_else(|| StoreError::damaged(format!("call {} has no outcome", call.id)))?;
+                self.cancel_approval(call, outcome.error.as_ref()).await?;
+                self.append_outcome(call, event_id, outcome).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn append_outcome(
+        &self,
+        call: &CallRecord,
+        event_id: EventId,
+        mut outcome: Outcome,
+    ) -> Result<(), CallError> {
+        let request = self.request(call).await?;
+        let event_type = match &outcome.error {
+            Some(problem) if problem.code == RESOLVED => names::ACTION_RESOLVED.to_owned(),
+            _ => format!("{}{}", names::ACTION_PREFIX, call.state.as_str()),
+        };
+        if request.payload.is_none() && outcome.response.destination.is_some() {
+            // The response may quote the erased arguments.
+            outcome.response.result = None;
+            outcome.error =
+                outcome.error.map(|problem| CallProblem::new(&problem.code, "the details were erased"));
+        }
+        let cause = self.approval_outcome(call).await?.unwrap_or(request.event);
+        let mut payload = json!(outcome);
+        for (name, value) in
+            [("call_id", json!(call.id)), ("action", json!(call.action)), ("state", json!(call.state))]
+        {
+            payload[name] = value;
+        }
+        self.journal()
+            .append(NewEvent::entry(
+                (call.tenant_id, event_id),
+                &event_type,
+                &CausedBy::event(&cause),
+                payload,
+            ))
+            .await?;
+        Ok(())
+    }
+}
+
+impl Request {
+    pub(crate) fn of(event: StoredEvent) -> Result<Self, StoreError> {
+        let payload = (!event.envelope.payload.is_removed()).then(|| Journal::payload(&event)).transpose()?;
+        Ok(Self { event, payload })
+    }
+}
