@@ -1,4 +1,6 @@
-//! The responses of this subsystem, which the CLI reads. None contains a secret.
+//! The responses of this subsystem, which the CLI reads.
+//!
+//! None contains a secret.
 
 pub use bowline_causation::calls::{Call, CallState};
 use serde::{Deserialize, Serialize};

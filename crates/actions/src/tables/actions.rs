@@ -1,4 +1,6 @@
-//! The definitions of named actions, with their secrets encrypted.
+//! The definitions of named actions.
+//!
+//! A definition has masks in place of its secrets, which are encrypted in their own column.
 
 use bowline_deliveries::reseal_action;
 use bowline_deliveries::tables::ActionRecord;

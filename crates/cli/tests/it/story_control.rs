@@ -1,4 +1,6 @@
 //! The status, list, cancellation and retry of stories; joined events; named actions of hosted agents and over MCP.
+//!
+//! The whole-product test covers them on several nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -90,8 +90,8 @@ def episode_only_approved_arguments_are_sent(org):
     for method, path, body, headers in [
         ("POST", f"{request}/transition", {"toState": APPROVE}, own),
         ("POST", f"{request}/transition", {"toState": APPROVE}, None),
-        ("PUT", f"{request}/data", {"data": {"amount": 9}}, own),
-        ("PUT", f"{request}/data", {"data": {"amount": 9}}, None),
+        ("POST", f"{request}/update-data", {"data": {"amount": 9}}, own),
+        ("POST", f"{request}/update-data", {"data": {"amount": 9}}, None),
         ("POST", f"calls/{large['id']}/cancel", {}, other),
         ("POST", "triggers", trigger("mine", "x", action("named", action="refund")), own),
     ]:
