@@ -109,6 +109,14 @@ impl Service {
                 format!("names that start with `{CALL_MEMBER}` are reserved"),
             ));
         }
+        if requires_approval
+            && text.contains(|letter| matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))
+        {
+            return Err(CallError::invalid(
+                "arguments",
+                "have a bidirectional control character, which would change what the approver reads",
+            ));
+        }
         require_exact(&text)?;
         self.admission.check_schema(action, text).await?;
         let requested = Requested {

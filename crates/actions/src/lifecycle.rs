@@ -159,7 +159,13 @@ impl CallRecord {
     }
 
     /// Ends the call in `state`, or as unknown if it may have taken effect.
-    pub(crate) fn end(&mut self, state: CallState, problem: CallProblem) {
+    pub(crate) fn end(&mut self, state: CallState, mut problem: CallProblem) {
+        if state != CallState::Unknown && (self.in_flight.is_some() || self.uncertain_since.is_some()) {
+            problem.message.insert_str(
+                0,
+                "it may have been sent before a crash, a timeout or a restore, and was then stopped: ",
+            );
+        }
         self.end_with(state, Outcome { error: Some(problem), ..Outcome::default() });
     }
 

@@ -118,10 +118,13 @@ impl Calls for Service {
     async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError> {
         let mut listed = Vec::new();
         for call in calls::list(&self.engine, tenant_id, filter).await? {
-            let outcome = if call.state == CallState::Succeeded {
-                Outcome::default()
-            } else {
-                self.outcome(&call).await?
+            let outcome = match call.state {
+                CallState::Succeeded => Outcome::default(),
+                // It can no longer be retried.
+                CallState::Failed if actions::of_version(&self.engine, call.version_id).await?.is_none() => {
+                    Outcome { error: Some(outdated()), ..Outcome::default() }
+                }
+                _ => self.outcome(&call).await?,
             };
             listed.push(summary(call, outcome));
         }

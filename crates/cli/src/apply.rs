@@ -287,6 +287,9 @@ fn report_orphan(
             None => format!("{kind} {name}: deleted"),
         })?;
     }
+    if reason.is_none() && orphan.kind == Kind::Action {
+        output::talk(&format!("warning: deleting the action {name} cancels its unsent calls"));
+    }
     let change = if reason.is_some() { "kept" } else { "deleted" };
     Ok(json!({ "kind": kind, "name": name, "change": change, "reason": reason }))
 }

@@ -6,6 +6,9 @@
 use crate::outcome::{Failure, FailureCode, Fault};
 use crate::tables::{AttemptRecord, AttemptStatus};
 
+/// The message of the attempt after which a call has failed.
+pub(crate) const CALL_FAILED: &str = "the call had no effect; see `bowline calls show`";
+
 /// Failures that happen before a request is sent.
 const UNSENT: [FailureCode; 9] = [
     FailureCode::ActionRejected,
@@ -38,5 +41,6 @@ fn had_no_effect(attempt: &AttemptRecord) -> bool {
     let error = attempt.error_message.as_deref().unwrap_or_default();
     attempt.status == AttemptStatus::Failed
         && (matches!(attempt.http_status, Some(400..500))
+            || error.split_once(": ").is_some_and(|(_, message)| message == CALL_FAILED)
             || UNSENT.iter().any(|code| error.starts_with(&code.beginning())))
 }

@@ -257,6 +257,11 @@ pub(crate) fn open_approvals(story: &Story) -> Vec<EventId> {
 
 fn of_call(tenant_id: TenantId, call: Call) -> Work {
     let Call { id, action, state, error, .. } = call;
+    // Neither the arguments nor the definition of a call can change.
+    let is_permanent = error
+        .as_ref()
+        .is_some_and(|error| ["DEFINITION_CHANGED", "TEMPLATE_FAILED"].contains(&error.code.as_str()));
+    let verb = if is_permanent { "cancel" } else { "retry" };
     let reason = error.map(|error| format!(": {}", error.message)).unwrap_or_default();
     let state = match state {
         CallState::AwaitingApproval => WorkState::AwaitingApproval,
@@ -264,7 +269,7 @@ fn of_call(tenant_id: TenantId, call: Call) -> Work {
         CallState::Succeeded | CallState::Rejected | CallState::Cancelled => WorkState::Settled,
         CallState::Failed => WorkState::Failed {
             message: format!("`{action}` failed{reason}"),
-            fix: format!("bowline calls retry {id} --organization {tenant_id}"),
+            fix: format!("bowline calls {verb} {id} --organization {tenant_id}"),
         },
         CallState::Unknown => WorkState::Failed {
             message: format!("`{action}` may have taken effect{reason}"),

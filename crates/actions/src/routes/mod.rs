@@ -50,7 +50,8 @@ impl ActionRoutes {
 fn api_error(error: CallError) -> ApiError {
     match error {
         CallError::Invalid { field, problem } => ApiError::field(&field, problem),
-        CallError::NotFound(message) => ApiError::new(Code::ResourceNotFound, message),
+        CallError::NotFound(message) => ApiError::new(Code::ResourceNotFound, message)
+            .with_details(json!({ "fix": "see `bowline actions list` and `bowline calls list`" })),
         CallError::Forbidden(message) => {
             ApiError::auth(Code::InsufficientPermissions, "insufficient_permissions", message)
         }

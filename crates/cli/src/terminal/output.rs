@@ -153,7 +153,7 @@ pub(crate) fn shown(text: &str, chars_max: usize) -> String {
             safe.push('…');
             break;
         }
-        if char.is_control() {
+        if char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
             // Writing to a string does not fail.
             let _ = write!(safe, "{}", char.escape_default());
         } else {

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use reqwest::Url;
 use zeroize::Zeroizing;
 
@@ -38,6 +38,9 @@ impl EchoedSecrets {
                 spellings.extend([escaped(&part), encoded(&part), decoded(&part)].into_iter().flatten());
                 spellings.extend(escaped(&part).map(|json| Zeroizing::new(json.replace('/', "\\/"))));
                 spellings.extend(runs(&part).map(|run| Zeroizing::new(run.to_owned())));
+                if part.len() >= RUN_BYTES_MIN {
+                    spellings.push(Zeroizing::new(STANDARD_NO_PAD.encode(&part)));
+                }
                 spellings.push(Zeroizing::new(part));
             }
         }

@@ -129,7 +129,8 @@ pub(super) fn job_letters(facts: &DeliveryFacts) -> Finding {
         0 => Finding::ok("no jobs are dead letters"),
         _ => Finding::warn(
             "jobs became dead letters after the configured number of attempts",
-            "bowline deliveries list --state dead; fix the cause, then bowline deliveries retry --all",
+            "bowline deliveries list --state dead; fix the cause, then bowline deliveries retry --all; for named actions, \
+             bowline stories list --status needs_attention",
         ),
     };
     finding.held_against("jobs given up", actions.dead, 1)

@@ -15,6 +15,7 @@ use super::enqueue::refused;
 use super::ordering::{self, HELD_UNTIL, OrderingKey, OrderingKeys, UNFINISHED};
 use super::queueing::ENDED;
 use super::{JOBS, NewJob, lock_tags, postgres, sqlite};
+use crate::dispatch::CALL_OWNER;
 
 #[derive(Clone, Copy)]
 enum Bind<'a> {
@@ -161,7 +162,7 @@ pub async fn requeue(
             lock_tags(tx, &jobs).await?;
             let (mut ids, mut ordered, mut queues) = (Vec::new(), Vec::new(), HashSet::new());
             for job in &jobs {
-                if redelivers && !revive(tx, job.job_id, now).await? {
+                if redelivers && (job.owner.kind == CALL_OWNER || !revive(tx, job.job_id, now).await?) {
                     continue;
                 }
                 ids.push(job.job_id);

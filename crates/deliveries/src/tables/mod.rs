@@ -183,7 +183,7 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     async fn parked_owners(&self) -> Result<Vec<JobOwner>, StoreError>;
 
     /// Dead or cancelled (or, by id or by state, delivered; or, by state, parked) jobs wait again, under the same ids:
-    /// `filter.limit` at most. Returns them.
+    /// `filter.limit` at most. Returns them. The job of a call is left to that call.
     async fn redeliver(&self, filter: JobFilter, now: Timestamp) -> Result<Vec<Uuid>, StoreError>;
 
     /// Deletes ended jobs that match, with their attempts: `filter.limit` at most. Returns them.

@@ -17,7 +17,7 @@ use crate::dispatch::{AttemptEnd, Dispatch, Dispatcher, Effect, Permit, Response
 use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
 use crate::service::DeliveryContext;
 use crate::tables::{ClaimedJob, JobEnd};
-use crate::uncertainty::rules_out_effect;
+use crate::uncertainty::{CALL_FAILED, rules_out_effect};
 
 /// Tries to record an attempt's end, one per second, so that a failover does not lose the response.
 const RECORDINGS_MAX: usize = 60;
@@ -131,7 +131,11 @@ fn job_outcome(outcome: Outcome, state: CallState) -> Outcome {
         Outcome::Failed(_) if state == CallState::Cancelled => Outcome::RateLimited(Duration::ZERO),
         // One caller's rejected arguments must not open a circuit breaker for the others.
         Outcome::Failed(failure) => Outcome::Failed(Failure {
-            message: if state.is_open() { failure.message } else { "see `bowline calls show`".to_owned() },
+            message: match state {
+                CallState::Waiting => failure.message,
+                CallState::Failed => CALL_FAILED.to_owned(),
+                _ => "see `bowline calls show`".to_owned(),
+            },
             fault: if state.is_open() { failure.fault } else { Fault::Event },
             answered: status(failure.answered),
             ..failure

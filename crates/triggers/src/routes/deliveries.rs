@@ -305,7 +305,12 @@ pub(super) async fn redeliver(
     _: NoMembers,
 ) -> Result<Json<Data<Delivery>>, ApiError> {
     let tenant_id = member.any(Permission::Write)?;
-    find(&state, tenant_id, id).await?;
+    if find(&state, tenant_id, id).await?.owner.kind == bowline_deliveries::dispatch::CALL_OWNER {
+        return Err(ApiError::field(
+            "id",
+            format!("belongs to a named action; use `bowline calls retry {id}`"),
+        ));
+    }
     let filter = JobFilter { tenant_id, job_id: Some(id), limit: 1, ..JobFilter::default() };
     let (again, _) = state.triggers.redeliver(filter).await?;
     if again.is_empty() {

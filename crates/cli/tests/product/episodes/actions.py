@@ -80,6 +80,7 @@ def episode_only_approved_arguments_are_sent(org):
         ("a", {}, own, 400, "arguments.amount"),
         ("a", {"amount": 2**53 + 1}, own, 400, "arguments"),
         ("a", {"amount": 500, "_call": {}}, own, 400, "reserved"),
+        ("a", {"amount": 500, "to": "bob\u202egnp"}, own, 400, "bidirectional"),
         ("a", {"amount": 1}, other, 403, "callers"),
         ("a", {"amount": 1}, None, 403, "callers"),
         (101, {"amount": 1}, own, 409, large["id"]),
@@ -112,10 +113,7 @@ def episode_only_approved_arguments_are_sent(org):
     org.api("POST", f"{REQUESTS}/{text['approval_id']}/transition", {"toState": REJECT, "comment": "too much"}, person)
     check(ends(org, text, "rejected")["error"]["message"] == "too much", "the reviewer's reason was lost")
     org.drain(2)
-    count = len(receiver.requests)
-    org.api("POST", f"deliveries/{large['id']}/redeliver", {})
-    org.drain(2)
-    check(len(receiver.requests) == count, "a redelivery bypassed dispatch")
+    check(org.request("POST", f"deliveries/{large['id']}/redeliver", {})[0] == 400, "a call's job can be redelivered")
     sent(receiver, 100, 101)
 
 
@@ -180,6 +178,8 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
         org.api("GET", f"{REQUESTS}/{outdated['approval_id']}")["data"]["status"] == "CANCELLED", "the request is open"
     )
     check(ends(org, call(org, 9), "failed")["error"]["code"] == "TEMPLATE_FAILED", "a missing argument was sent")
+    (story,) = org.api("GET", "stories?status=needs_attention")["data"]
+    check("calls cancel" in story["problems"][0]["fix"], f"the fix cannot work: {story}")
     sent(receiver, 0)
 
 

@@ -280,7 +280,7 @@ pub(crate) async fn redeliver(
     let mut transaction = pool.begin().await?;
     let states = redelivered(filter);
     let sql = format!(
-        "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND {}",
+        "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND owner_kind <> 'action' AND {}",
         fits(filter)
     );
     let mut rows = filtered(sql, filter).fetch_all(&mut *transaction).await?;

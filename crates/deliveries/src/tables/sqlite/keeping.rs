@@ -278,7 +278,7 @@ pub(crate) fn redeliver(
     let (condition, values) = fits(filter);
     let states = redelivered(filter);
     let sql = format!(
-        "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND {condition}"
+        "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND owner_kind <> 'action' AND {condition}"
     );
     let mut statement = transaction.prepare(&sql)?;
     let found = statement.query_map(params_from_iter(values), |row| {
