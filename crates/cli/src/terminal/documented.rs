@@ -15,7 +15,9 @@ fn the_readme_shows_commands_that_there_are() {
     for line in blocks.flat_map(str::lines) {
         let command = line.split(" #").next().and_then(|line| line.rsplit(" | ").next());
         let Some(words) = command.and_then(|command| command.strip_prefix("bowline ")) else { continue };
-        let words = words.split_whitespace().take_while(|word| *word != "&" && !word.starts_with("<<"));
+        let words = words
+            .split_whitespace()
+            .take_while(|word| !["&", "&&", "2>"].contains(word) && !word.starts_with("<<"));
         match Cli::try_parse_from(std::iter::once("bowline").chain(words)) {
             Err(error) if error.kind() != ErrorKind::ValueValidation => panic!("{line}\n{error}"),
             _ => commands += 1,

@@ -18,7 +18,7 @@ use crate::node::{ADMIN_KEY, BINARY, Ended, Node, bowline, bowline_in};
 use crate::receiver::Receiver;
 use crate::site::{TestSite, from_xtask, until};
 
-mod sqlite {
+mod external {
     tests! {
         Sqlite: action_clients {
             the_refund_of_the_readme_runs_as_pasted,
