@@ -5,7 +5,7 @@
 
 use bowline_records::{CausedBy, Link, names};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
-use bowline_ves::Envelope;
+use bowline_ves::{Envelope, canonicalize};
 use bowline_workflow::Actor;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -116,7 +116,10 @@ fn call_step(event_type: &str, payload: &Value, via: &str) -> String {
         names::ACTION_REQUESTED => {
             let needs =
                 if payload["requires_approval"] == true { "needs approval" } else { "needs no approval" };
-            let arguments = field("/arguments");
+            // The order of parsed members differs between the node and the WebAssembly module.
+            let canonical =
+                canonicalize(&field("/arguments")).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+            let arguments = canonical.unwrap_or_else(|| field("/arguments"));
             let cut = if arguments.chars().count() > 1_000 { "…" } else { "" };
             format!("The {via} called `{action}`, which {needs}, with {arguments:.1000}{cut}")
         }
