@@ -6,6 +6,10 @@ import type { Json } from "./canonical.js";
 
 /** Less than the node's limit for one request. */
 const POLL_SECS_MAX = 20;
+/** How long after its timeout a wait still accepts the node's response. */
+const RESPONSE_GRACE_MS = 5_000;
+/** A longer timer would fire at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
 const APPROVALS = "/approvals/api/v1/workflow-instances";
 
 export type CallState = "awaiting_approval" | "waiting" | "running" | "succeeded" | "failed" | "rejected" | "cancelled" | "unknown";
@@ -77,7 +81,7 @@ export class CallUnknown extends CallError {
   override name = "CallUnknown";
 }
 
-/** The call is still open, and can still succeed. */
+/** The call is still open, or the node did not respond in time. It can still succeed. */
 export class CallTimeout extends CallError {
   override name = "CallTimeout";
 }
@@ -119,7 +123,7 @@ export class Call {
   async wait({ timeoutSecs = Infinity, signal }: { timeoutSecs?: number; signal?: AbortSignal } = {}): Promise<this> {
     const deadline = performance.now() + timeoutSecs * 1000;
     do {
-      await this.#update("", { query: { wait: pollSecs((deadline - performance.now()) / 1000) }, signal });
+      await this.#poll(Math.max(0, deadline - performance.now()), signal);
     } while (this.isOpen && performance.now() < deadline);
     if (this.state === "succeeded") return this;
     if (this.isOpen) throw new CallTimeout(this);
@@ -134,6 +138,26 @@ export class Call {
   /** Requeues a failed call, or an unknown call of an idempotent action. */
   retry(): Promise<this> {
     return this.#update("/retry", { ...post({}), once: true });
+  }
+
+  /** One long poll, whose retries end with the remaining time. */
+  async #poll(remainingMs: number, outer: AbortSignal | undefined): Promise<void> {
+    outer?.throwIfAborted();
+    const controller = new AbortController();
+    const { signal } = controller;
+    const forward = (): void => controller.abort(outer?.reason);
+    const timer = setTimeout(() => controller.abort(new CallTimeout(this)), Math.min(remainingMs + RESPONSE_GRACE_MS, TIMER_MS_MAX));
+    outer?.addEventListener("abort", forward);
+    try {
+      await this.#update("", { query: { wait: pollSecs(remainingMs / 1000) }, signal });
+    } catch (error) {
+      if (!(error instanceof Error && "status" in error && error.status === 429)) throw error;
+      // The node limits waiting requests, but still serves plain reads.
+      await this.#update("", { signal });
+    } finally {
+      clearTimeout(timer);
+      outer?.removeEventListener("abort", forward);
+    }
   }
 
   async #update(suffix: string, options: RequestOptions): Promise<this> {
@@ -230,7 +254,10 @@ export abstract class ActionMethods {
 /** The ID of an event, call or story. */
 export function idOf(cause: Cause): string {
   if (typeof cause === "string") return cause;
-  return "id" in cause ? cause.id : cause.event_id;
+  const id: unknown = "id" in cause ? cause.id : cause.event_id;
+  // Otherwise a receipt or a promise would start a call outside its story, which cancelling that story would miss.
+  if (typeof id !== "string") throw new TypeError("expected an event, a call, or the ID of either");
+  return id;
 }
 
 function segment(value: Cause): string {

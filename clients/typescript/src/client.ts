@@ -323,7 +323,7 @@ export class Client extends ActionMethods {
         throw new ApiError(`the answer broke off: ${cause(error)}`);
       });
     };
-    return call.once ? attempt() : retried(attempt);
+    return call.once ? attempt() : retried(attempt, call.signal);
   }
 
   async #send(path: string, { method = "GET", query = {}, body, headers = {}, signal }: RequestOptions): Promise<Response> {
@@ -395,21 +395,30 @@ export function refusal(response: Response, text: string): ApiError {
   return new ApiError(message, response.status, String(code).toUpperCase(), retryAfter, details);
 }
 
-async function retried<T>(call: () => Promise<T>): Promise<T> {
+async function retried<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
   for (let failures = 1; ; failures += 1) {
     try {
       return await call();
     } catch (error) {
+      signal?.throwIfAborted();
       if (!(error instanceof ApiError) || error.details["reason"] === "open_calls") throw error;
-      await pause(error, failures);
+      await pause(error, failures, signal);
     }
   }
 }
 
-/** Waits before the next attempt, or throws the error if there is none. */
-async function pause(error: ApiError, failures: number): Promise<void> {
+/** Waits before the next attempt, or throws the error if there is none. The signal ends the wait early. */
+async function pause(error: ApiError, failures: number, signal?: AbortSignal): Promise<void> {
   if (!error.retryable || failures >= ATTEMPTS_MAX) throw error;
   const asked = error.retryAfter === undefined ? undefined : Math.min(error.retryAfter * 1000, PAUSE_ASKED_MAX_MS);
   const milliseconds = asked ?? Math.min(PAUSE_FIRST_MS * 2 ** (failures - 1), PAUSE_MAX_MS);
-  await new Promise((resolve) => setTimeout(resolve, milliseconds));
+  await new Promise<void>((resolve) => {
+    const end = (): void => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", end);
+      resolve();
+    };
+    const timer = setTimeout(end, milliseconds);
+    signal?.addEventListener("abort", end);
+  });
 }

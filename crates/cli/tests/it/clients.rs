@@ -68,6 +68,7 @@ pub(crate) async fn the_typescript_client_appends_follows_and_verifies(site: Arc
             &in_package("tests/vectors.test.js"),
             &in_package("tests/encryption.test.js"),
             &in_package("tests/corpus.test.js"),
+            &in_package("tests/actions.test.js"),
         ]),
         "",
     )
