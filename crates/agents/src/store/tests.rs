@@ -269,6 +269,31 @@ async fn a_damaged_message_is_set_aside_and_stops_all_agents() {
     assert!(open(copy.path()).1.switches.agents_stopped, "the stop survives a restart");
 }
 
+#[tokio::test]
+async fn a_damaged_record_fails_the_list_of_unfinished_work() {
+    const DAMAGED: &[u8] = b"a record without its checksum";
+    for name in ["messages", "tool_calls", "letters"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path());
+        assert_eq!(store.unfinished(|_| Some(())), Ok(Vec::new()));
+
+        let write = store.0.file.database.read().unwrap().as_ref().unwrap().begin_write().unwrap();
+        let inserted = match name {
+            "messages" => write.open_table(tables::MESSAGES).unwrap().insert(0, DAMAGED).map(drop),
+            "tool_calls" => {
+                write.open_table(tables::TOOL_CALLS).unwrap().insert((0, "id"), DAMAGED).map(drop)
+            }
+            _ => write.open_table(tables::LETTERS).unwrap().insert((0, 0), (0, 0, DAMAGED)).map(drop),
+        };
+        inserted.unwrap();
+        write.commit().unwrap();
+
+        let read = store.unfinished(|_| Some(()));
+        assert!(matches!(read, Err(StoreFault::Damaged { table, .. }) if table == name), "{name}: {read:?}");
+        assert_eq!(store.figures().damaged, 1);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_is_of_one_moment_while_writes_go_on_and_its_damage_is_found() {
     const WRITES: u64 = 200;

@@ -1,6 +1,7 @@
 //! Reads the durable messages, tool calls and dead letters in one snapshot.
 //!
-//! One write turns each into the next, so a run is never missed between two of the tables.
+//! One write turns each into the next, so a run is never missed between two of the tables. A damaged record fails the read,
+//! because its story would otherwise look idle.
 
 use bowline_types::AgentId;
 use redb::ReadableTable as _;
@@ -18,7 +19,10 @@ pub(crate) enum UnfinishedRecord {
 }
 
 impl Store {
-    /// Collects what `select` returns for each record. Damaged records are left to the store's own checks. Reads the disk.
+    /// Collects what `select` returns for each record. Reads the disk.
+    ///
+    /// # Errors
+    /// [`StoreFault::Damaged`] for any damaged record, since `select` might have wanted it.
     pub(crate) fn unfinished<T>(
         &self,
         select: impl Fn(UnfinishedRecord) -> Option<T>,
@@ -26,28 +30,28 @@ impl Store {
         self.0.file.read(|file| {
             let mut found = Vec::new();
             for row in file.open_table(MESSAGES)?.iter()? {
-                found.extend(
-                    read_message(row?.1.value())
-                        .ok()
-                        .map(Box::new)
-                        .map(UnfinishedRecord::Message)
-                        .and_then(&select),
-                );
+                match read_message(row?.1.value()) {
+                    Ok(message) => found.extend(select(UnfinishedRecord::Message(Box::new(message)))),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("messages", &problem))),
+                }
             }
             for row in file.open_table(TOOL_CALLS)?.iter()? {
                 let (key, record) = row?;
-                let ((agent, id), Ok((tool, cause))) = (key.value(), read_tool_call(record.value())) else {
-                    continue;
+                let (tool, cause) = match read_tool_call(record.value()) {
+                    Ok(call) => call,
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("tool_calls", &problem))),
                 };
+                let (agent, id) = key.value();
                 let (agent, id) = (AgentId::new(Uuid::from_u128(agent)), id.to_owned());
                 found.extend(select(UnfinishedRecord::ToolCall(ToolCallRecord { agent, id, tool, cause })));
             }
             for row in file.open_table(LETTERS)?.iter()? {
-                found.extend(
-                    read_letter(row?.1.value().2).ok().map(UnfinishedRecord::Letter).and_then(&select),
-                );
+                match read_letter(row?.1.value().2) {
+                    Ok(letter) => found.extend(select(UnfinishedRecord::Letter(letter))),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("letters", &problem))),
+                }
             }
-            Ok(found)
-        })
+            Ok(Ok(found))
+        })?
     }
 }
