@@ -1,7 +1,8 @@
 //! Named actions as tools.
 //!
 //! The tool call's ID is the idempotency key, and its record names the action, so a resumed call finds the same one whatever
-//! the manifest says by then. An accepted call holds none of its agent's permits while it waits.
+//! the manifest says by then. An accepted call holds none of its agent's permits while it waits, but counts towards its
+//! organization's quota of pending calls.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::dispatch::{AGENT_REMOVED, NO_SUCH_TOOL, Withdrawal};
@@ -26,7 +28,6 @@ use crate::host::{Agent, Registry};
 use crate::model::{Content, Message};
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// A wake-up is lost if the outcome is erased before it is read.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// A request to the named actions, which are where the event log is.
@@ -124,17 +125,13 @@ impl Tools {
             return Some(Err(ToolError::new(outcome, problem)));
         };
         ticket.release();
-        let (ended, mut interval) = (self.watch(tenant_id, id), Duration::ZERO);
+        let (ended, mut interval) = (self.watch(tenant_id, id), Some(Duration::ZERO));
         while accepted.state.is_open() {
             let poll = async {
-                // A success is appended before the call's state changes, so a wake-up restarts the backoff.
-                interval = match tokio::time::timeout(interval, ended.notified()).await {
-                    Ok(()) => POLL_INTERVAL_MIN,
-                    Err(_) => (interval * 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX),
-                };
-                self.query_calls(CallsRequest::Get(tenant_id, id, Duration::ZERO)).await
+                let waited = wait_for_wake_up(&ended, interval).await;
+                (waited, self.query_calls::<Call>(CallsRequest::Get(tenant_id, id, Duration::ZERO)).await)
             };
-            let polled = tokio::select! {
+            let (waited, polled) = tokio::select! {
                 biased;
                 () = agent.removed.cancelled() => {
                     let cancelled = self.query_calls(CallsRequest::Cancel(tenant_id, id, AGENT_REMOVED.to_owned())).await;
@@ -144,8 +141,8 @@ impl Tools {
                 polled = poll => polled,
             };
             match polled {
-                Ok(call) => accepted = call,
-                Err(CallError::Interrupted(_)) => interval = RETRY_INTERVAL,
+                Ok(call) => (interval, accepted) = (next_interval(call.state, waited), call),
+                Err(CallError::Interrupted(_)) => interval = Some(RETRY_INTERVAL),
                 Err(error) => return Some(Err(ToolError::new(ToolOutcome::Unknown, error.to_string()))),
             }
         }
@@ -177,6 +174,20 @@ impl Tools {
     }
 }
 
+/// Returns the interval if it has elapsed, or zero after a wake-up, which restarts the backoff.
+async fn wait_for_wake_up(ended: &Notify, interval: Option<Duration>) -> Duration {
+    let Some(interval) = interval else {
+        ended.notified().await;
+        return Duration::ZERO;
+    };
+    tokio::time::timeout(interval, ended.notified()).await.map_or(interval, |()| Duration::ZERO)
+}
+
+/// A success is appended before the call's state changes, so a call that may have been sent polls. One that awaits approval does not.
+fn next_interval(state: CallState, waited: Duration) -> Option<Duration> {
+    (state != CallState::AwaitingApproval).then(|| (waited * 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX))
+}
+
 fn result_of(call: Call) -> Result<Box<RawValue>, ToolError> {
     let reason = call.error.map(|error| format!(": {}", error.message)).unwrap_or_default();
     let problem = format!("call {} is {}{reason}", call.id, call.state.as_str());
@@ -192,4 +203,16 @@ fn result_of(call: Call) -> Result<Box<RawValue>, ToolError> {
         }
     };
     Err(ToolError { status: call.http_status, ..error })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_that_awaits_approval_does_not_poll() {
+        assert_eq!(next_interval(CallState::AwaitingApproval, Duration::ZERO), None);
+        assert_eq!(next_interval(CallState::Running, Duration::ZERO), Some(POLL_INTERVAL_MIN));
+        assert_eq!(next_interval(CallState::Waiting, POLL_INTERVAL_MAX), Some(POLL_INTERVAL_MAX));
+    }
 }

@@ -1,9 +1,10 @@
 //! Wakes the tool calls that wait for named actions, which can take days.
 //!
 //! One task per organization follows its journal while any call waits, so idle cost does not grow with their number. A wake-up
-//! is only a hint: the woken call reads its own state, and also does so periodically.
+//! is only a hint: the woken call reads its own state. In case one is lost, a periodic sweep wakes one call at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use bowline_store::{ReadQuery, StoreError};
 use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Tools;
@@ -21,12 +23,20 @@ use super::native::RETRY_INTERVAL;
 const PAGE_EVENTS: usize = 500;
 const PAGE_BYTES: usize = 4 << 20;
 const WAIT_TIME_MAX: Duration = Duration::from_secs(10);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-type WaitersByTenant = HashMap<TenantId, HashMap<Uuid, Weak<Notify>>>;
+type WaitersByTenant = HashMap<TenantId, TenantWaiters>;
 
 /// An organization has an entry for as long as its task runs.
 #[derive(Debug, Default)]
 pub(super) struct CallWaiters(Mutex<WaitersByTenant>);
+
+#[derive(Debug, Default)]
+struct TenantWaiters {
+    calls: BTreeMap<Uuid, Weak<Notify>>,
+    /// The call that the last sweep woke.
+    swept: Uuid,
+}
 
 /// The calls that have an outcome in a range of the journal.
 #[derive(Serialize, Deserialize)]
@@ -34,6 +44,8 @@ pub(super) struct EndedCalls {
     ids: Vec<Uuid>,
     /// The last sequence number that was read.
     through: u64,
+    /// Other calls may have ended too: this is the first read, an outcome was erased, or the journal was rewound.
+    is_incomplete: bool,
 }
 
 #[derive(Deserialize)]
@@ -50,35 +62,55 @@ impl Tools {
             let task = async move { tools.0.stop.run_until_cancelled(tools.follow(tenant_id)).await };
             self.0.calls.spawn_on(task, &self.0.runtime);
         }
-        waiters.entry(tenant_id).or_default().insert(id, Arc::downgrade(&notify));
+        waiters.entry(tenant_id).or_default().calls.insert(id, Arc::downgrade(&notify));
         notify
     }
 
     async fn follow(&self, tenant_id: TenantId) {
-        let mut after = None;
+        let (mut after, mut swept_at) = (None, Instant::now());
         loop {
-            let Ok(EndedCalls { mut ids, through }) =
-                self.query_calls(CallsRequest::Ended(tenant_id, after)).await
+            let Ok(ended) = self.query_calls::<EndedCalls>(CallsRequest::Ended(tenant_id, after)).await
             else {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             };
             let mut all = self.waiters();
             let waiters = all.entry(tenant_id).or_default();
-            waiters.retain(|_, notify| notify.strong_count() > 0);
-            if waiters.is_empty() {
+            after = Some(ended.through);
+            waiters.wake(&ended);
+            if swept_at.elapsed() >= SWEEP_INTERVAL {
+                swept_at = Instant::now();
+                waiters.sweep();
+            }
+            if waiters.calls.is_empty() {
                 all.remove(&tenant_id);
                 return;
             }
-            if after.replace(through).is_none() {
-                ids.extend(waiters.keys());
-            }
-            ids.iter().filter_map(|id| waiters.get(id)?.upgrade()).for_each(|notify| notify.notify_one());
         }
     }
 
     fn waiters(&self) -> MutexGuard<'_, WaitersByTenant> {
         self.0.waiters.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TenantWaiters {
+    fn wake(&self, ended: &EndedCalls) {
+        if ended.is_incomplete {
+            self.calls.values().for_each(wake_call);
+        } else {
+            ended.ids.iter().filter_map(|id| self.calls.get(id)).for_each(wake_call);
+        }
+    }
+
+    /// Removes the calls that no longer wait, and wakes the next of the others.
+    fn sweep(&mut self) {
+        self.calls.retain(|_, notify| notify.strong_count() > 0);
+        let later = self.calls.range((Bound::Excluded(self.swept), Bound::Unbounded));
+        if let Some((id, notify)) = later.chain(&self.calls).next() {
+            self.swept = *id;
+            wake_call(notify);
+        }
     }
 }
 
@@ -97,7 +129,7 @@ impl EndedCalls {
             tokio::time::timeout(WAIT_TIME_MAX, growth.wait()).await.ok();
         }
         let Some(after) = after.filter(|after| *after < head) else {
-            return Ok(Self { ids: Vec::new(), through: head });
+            return Ok(Self { ids: Vec::new(), through: head, is_incomplete: after != Some(head) });
         };
         let page = reader
             .read(ReadQuery { bytes_max: PAGE_BYTES, ..ReadQuery::from(stream, after + 1, PAGE_EVENTS) })
@@ -106,9 +138,45 @@ impl EndedCalls {
             envelope.event_type.starts_with(names::ACTION_PREFIX)
                 && envelope.event_type != names::ACTION_REQUESTED
         });
+        let is_incomplete = outcomes.clone().any(|envelope| envelope.payload.is_removed());
         let outcomes = outcomes
             .filter_map(|envelope| serde_json::from_str::<OutcomePayload>(envelope.payload.text()).ok());
         let through = page.events.last().map_or(head, |last| last.receipt.sequence_number);
-        Ok(Self { ids: outcomes.map(|outcome| outcome.call_id).collect(), through })
+        Ok(Self { ids: outcomes.map(|outcome| outcome.call_id).collect(), through, is_incomplete })
+    }
+}
+
+fn wake_call(notify: &Weak<Notify>) {
+    if let Some(notify) = notify.upgrade() {
+        notify.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_sweep_wakes_one_call_and_an_incomplete_read_wakes_all() {
+        let calls = [1, 2, 3].map(|id| (Uuid::from_u128(id), Arc::new(Notify::new())));
+        let mut waiters = TenantWaiters::default();
+        waiters.calls.extend(calls.iter().map(|(id, notify)| (*id, Arc::downgrade(notify))));
+        let woken = || -> Vec<u128> {
+            let woken = calls.iter().filter(|(_, notify)| notify.notified().now_or_never().is_some());
+            woken.map(|(id, _)| id.as_u128()).collect()
+        };
+        for expected in [1, 2, 3, 1] {
+            waiters.sweep();
+            assert_eq!(woken(), [expected]);
+        }
+        waiters.wake(&EndedCalls { ids: vec![calls[1].0], through: 1, is_incomplete: false });
+        assert_eq!(woken(), [2]);
+        waiters.wake(&EndedCalls { ids: Vec::new(), through: 2, is_incomplete: true });
+        assert_eq!(woken(), [1, 2, 3]);
+        drop(calls);
+        waiters.sweep();
+        assert!(waiters.calls.is_empty());
     }
 }
