@@ -2,6 +2,7 @@
 //!
 //! A member that an earlier release does not send needs a serde default.
 
+pub use crate::deployments::DeploymentCheck;
 pub use crate::model::deployment::{CandidateTotals, Deployment, DeploymentState};
 pub use crate::model::records::LogLevel;
 pub use crate::profile::{CallStats, Profile};

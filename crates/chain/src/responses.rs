@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::accounts::Change;
+pub use crate::accounts::{Change, DeploymentSimulation};
 pub use crate::answers::{EventAnswer, HeaderAnswer, OperationAnswer, ReceiptAnswer, TransactionAnswer};
 pub use crate::chapters::{Life, TransactionStage};
 use crate::config::Mode;

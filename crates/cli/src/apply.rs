@@ -15,6 +15,7 @@ mod file;
 #[cfg(feature = "triggers")]
 mod inbound;
 mod inventory;
+mod quotas;
 #[cfg(feature = "triggers")]
 mod references;
 mod schemas;
@@ -27,6 +28,7 @@ mod workflows;
 use std::path::PathBuf;
 
 use bowline_files::Document;
+use bowline_gateway::responses::QuotaDemand;
 use bowline_types::TenantId;
 use clap::Args;
 use serde_json::{Value, json};
@@ -35,6 +37,7 @@ use self::api::Api;
 use self::difference::{Difference, differences};
 use self::file::{Kind, Resource};
 use self::inventory::{Inventory, Orphan};
+use self::quotas::Quotas;
 use self::variables::Variables;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -70,6 +73,8 @@ struct Plan {
     differences: Vec<Difference>,
     has_secrets: bool,
     warnings: Vec<String>,
+    /// Empty unless it is written.
+    quotas: Vec<QuotaDemand>,
 }
 
 impl Plan {
@@ -84,8 +89,16 @@ impl Plan {
         Self { stored, body, differences: differences.unwrap_or_default(), ..Self::default() }
     }
 
-    fn is_needed(&self, options: &Options) -> bool {
-        self.stored.is_none() || !self.differences.is_empty() || (self.has_secrets && options.update_secrets)
+    fn is_needed(&self, updates_secrets: bool) -> bool {
+        self.stored.is_none() || !self.differences.is_empty() || (self.has_secrets && updates_secrets)
+    }
+
+    /// Has the node validate the write at this path, if the write is needed.
+    async fn checked(mut self, api: &Api, path: &[&str]) -> Result<Self, Failure> {
+        if self.is_needed(api.updates_secrets) {
+            self.quotas = api.check(path, &self.body).await?;
+        }
+        Ok(self)
     }
 }
 
@@ -115,12 +128,7 @@ async fn apply(context: &Context, options: &Options, mut content: Value, variabl
     };
     let pruned: Vec<_> =
         orphans.iter().flatten().filter(|orphan| options.prune && orphan.obstacle.is_none()).collect();
-    let mut plans = Vec::new();
-    for resource in &resources {
-        let planned = Box::pin(plan(&api, resource, &resources, &pruned)).await;
-        plans.push(planned.map_err(|failure| resource.failed(failure, "nothing was changed"))?);
-    }
-    check_quotas(&api, &resources, &plans).await?;
+    let plans = plan_file(&api, &resources, &pruned).await?;
     let (mut reports, mut orphan_reports, mut written) = (Vec::new(), Vec::new(), Vec::new());
     let execution = async {
         if !options.dry_run {
@@ -133,7 +141,7 @@ async fn apply(context: &Context, options: &Options, mut content: Value, variabl
             }
         }
         for (resource, mut plan) in resources.iter().zip(plans) {
-            if plan.is_needed(options) && !options.dry_run {
+            if plan.is_needed(options.update_secrets) && !options.dry_run {
                 let result = Box::pin(write(&api, resource, &mut plan)).await;
                 result.map_err(|failure| resource.failed(failure, "the resources before it were applied"))?;
                 written.push((resource, plan.stored.clone()));
@@ -172,29 +180,25 @@ fn warn(variables: &Variables, consequence: &str, failure: &Failure) {
     output::talk(&format!("warning: {consequence}: {}", variables.redact(&failure.cause)));
 }
 
-/// Checks the quotas that no setting of the node changes.
-async fn check_quotas(api: &Api, file: &[Resource], plans: &[Plan]) -> Result<(), Failure> {
-    for (kind, count_max) in [(Kind::Action, 200), (Kind::InboundSource, 100)] {
-        let created = file
-            .iter()
-            .zip(plans)
-            .filter(|(resource, plan)| resource.kind == kind && plan.stored.is_none())
-            .count();
-        if created > 0 && created + api.all(kind).await?.len() > count_max {
-            return Err(Failure::usage(format!(
-                "{}: an organization can have {count_max}; nothing was changed",
-                kind.plural()
-            )));
-        }
+/// Plans every resource, and fails if one of the writes or deletions would.
+async fn plan_file(api: &Api, file: &[Resource], pruned: &[&Orphan]) -> Result<Vec<Plan>, Failure> {
+    let (mut plans, mut quotas) = (Vec::new(), Quotas::default());
+    for resource in file {
+        let planned = Box::pin(plan(api, resource, (file, &plans), pruned)).await;
+        let admitted = planned.and_then(|plan| quotas.admit(&plan.quotas).map(|()| plan));
+        plans.push(admitted.map_err(|failure| resource.failed(failure, "nothing was changed"))?);
     }
-    Ok(())
+    for orphan in pruned {
+        orphan.check_deletion(api).await.map_err(|failure| orphan.failed(failure, "nothing was changed"))?;
+    }
+    Ok(plans)
 }
 
 #[allow(unreachable_patterns, unused_variables, reason = "the arms depend on the features")]
 async fn plan(
     api: &Api,
     resource: &Resource,
-    file: &[Resource],
+    (file, earlier): (&[Resource], &[Plan]),
     pruned: &[&Orphan],
 ) -> Result<Plan, Failure> {
     #[cfg(feature = "triggers")]
@@ -202,11 +206,11 @@ async fn plan(
     match resource.kind {
         Kind::Schema => schemas::plan(api, resource).await,
         #[cfg(feature = "approvals")]
-        Kind::Workflow => workflows::plan(api, resource).await,
+        Kind::Workflow => workflows::plan(api, resource, file, pruned).await,
         #[cfg(feature = "chain")]
-        Kind::Contract => contracts::plan(api, resource).await,
+        Kind::Contract => contracts::plan(api, resource, earlier).await,
         #[cfg(feature = "agents")]
-        Kind::Agent => agents::plan(api, resource).await,
+        Kind::Agent => agents::plan(api, resource, file).await,
         #[cfg(feature = "triggers")]
         Kind::Endpoint => triggers::plan_endpoint(api, resource).await,
         #[cfg(feature = "triggers")]
@@ -246,7 +250,7 @@ fn report(
     (resource, mut plan): (&Resource, Plan),
     variables: &Variables,
 ) -> Result<Value, Failure> {
-    let is_needed = plan.is_needed(options);
+    let is_needed = plan.is_needed(options.update_secrets);
     let change = match plan.stored {
         None => "created",
         Some(_) if is_needed => "updated",

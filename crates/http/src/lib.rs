@@ -41,6 +41,7 @@ mod turn;
 mod under_way;
 mod unread;
 mod waiting;
+mod write_check;
 
 pub use access::{Access, AccessConfig, ClientAddress};
 pub use answer_room::AnswerRoom;
@@ -80,3 +81,4 @@ pub use under_way::KeptAnswer;
 #[doc(hidden)]
 pub use utoipa::openapi::HttpMethod;
 pub use waiting::{Waiting, WaitingRequests};
+pub use write_check::{QuotaDemand, WriteCheck, check_features};

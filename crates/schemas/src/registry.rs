@@ -244,41 +244,15 @@ impl Registry {
     /// # Errors
     /// See [`RegisterError`]; nothing was changed then, unless the store's error says otherwise.
     pub async fn register(&self, new: NewSchema) -> Result<Registered, RegisterError> {
-        self.check(&new)?;
-        let text = new.schema_json.clone();
-        let compiled = bowline_runtime::compute(move || Document::compile(&text)).await;
-        let (document, value) =
-            compiled.map_err(|e| StoreError::Internal(e.to_string()))?.map_err(RegisterError::Unusable)?;
-        let has_large_patterns = document.has_large_patterns();
-        drop(document);
+        let (value, has_large_patterns) = self.compile(&new).await?;
         for _ in 0..TRIES_MAX {
-            let head = self.store.schema_head(new.tenant_id, &new.event_type).await?;
-            let compatibility = new
-                .compatibility
-                .or(head.current.as_ref().map(|current| current.compatibility))
-                .unwrap_or_default();
-            if let Some(current) = head.current {
-                let old = json_value(&current.schema_json).map_err(|error| {
-                    StoreError::Internal(format!("schema {}: {error}", current.schema_id))
-                })?;
-                if old == value
-                    && current.status == SchemaStatus::Active
-                    && current.compatibility == compatibility
-                    && new.description.as_ref().is_none_or(|said| current.description.as_ref() == Some(said))
-                {
-                    return Ok(Registered::Unchanged(current));
-                }
-                let value = value.clone();
-                let compared = bowline_runtime::compute(move || objection(compatibility, &old, &value)).await;
-                if let Some(problem) = compared.map_err(|error| StoreError::Internal(error.to_string()))? {
-                    let (event_type, version) = (new.event_type, current.version);
-                    return Err(RegisterError::Incompatible { event_type, version, problem });
-                }
-            }
+            let record = match self.next_version(&new, &value).await? {
+                Registered::Created(record) => record,
+                unchanged @ Registered::Unchanged(_) => return Ok(unchanged),
+            };
             if has_large_patterns {
                 features::require(&self.store.engine(), Feature::LARGE_PATTERNS).await?;
             }
-            let record = self.record(&new, head.last_version.saturating_add(1), compatibility);
             let Config { schemas_per_tenant_max, tenant_bytes_max, .. } = self.config;
             let room = SchemaRoom { schemas_max: schemas_per_tenant_max as u64, bytes_max: tenant_bytes_max };
             match self.store.insert_schema(record.clone(), room).await? {
@@ -292,6 +266,44 @@ impl Registry {
             }
         }
         Err(RegisterError::Overtaken)
+    }
+
+    /// Validates a registration, apart from quotas. Returns the gated features that it uses, or `None` if it changes nothing.
+    ///
+    /// # Errors
+    /// See [`RegisterError`].
+    pub async fn check_registration(&self, new: &NewSchema) -> Result<Option<Vec<Feature>>, RegisterError> {
+        let (value, has_large_patterns) = self.compile(new).await?;
+        let is_new = matches!(self.next_version(new, &value).await?, Registered::Created(_));
+        Ok(is_new.then(|| Vec::from_iter(has_large_patterns.then_some(Feature::LARGE_PATTERNS))))
+    }
+
+    /// The number of a tenant's schemas, and their total bytes.
+    ///
+    /// # Errors
+    /// The store.
+    pub async fn usage(&self, tenant_id: TenantId) -> Result<(u64, u64), StoreError> {
+        let (mut count, mut bytes, mut after) = (0, 0, None);
+        loop {
+            let filter = SchemaFilter {
+                tenant_id,
+                event_type: None,
+                version: None,
+                after,
+                limit: 1_000,
+                bytes_max: 1 << 20,
+            };
+            let page = self.store.schemas(filter).await?;
+            let Some(last) = page.last() else { return Ok((count, bytes)) };
+            after = Some((last.event_type.clone(), last.version));
+            count += page.len() as u64;
+            bytes += page.iter().map(|record| record.schema_json.len() as u64).sum::<u64>();
+        }
+    }
+
+    /// The registry's settings.
+    pub fn config(&self) -> &Config {
+        &self.config
     }
 
     /// One schema.
@@ -394,6 +406,47 @@ impl Registry {
         };
         self.cache.put(tenant_id, event_type, epoch, rule.clone());
         Ok(rule)
+    }
+
+    /// The parsed schema, and whether it has large patterns.
+    async fn compile(&self, new: &NewSchema) -> Result<(serde_json::Value, bool), RegisterError> {
+        self.check(new)?;
+        let text = new.schema_json.clone();
+        let compiled = bowline_runtime::compute(move || Document::compile(&text)).await;
+        let (document, value) =
+            compiled.map_err(|e| StoreError::Internal(e.to_string()))?.map_err(RegisterError::Unusable)?;
+        Ok((value, document.has_large_patterns()))
+    }
+
+    /// The version that a registration would store, or the current one if it is equal.
+    async fn next_version(
+        &self,
+        new: &NewSchema,
+        value: &serde_json::Value,
+    ) -> Result<Registered, RegisterError> {
+        let head = self.store.schema_head(new.tenant_id, &new.event_type).await?;
+        let compatibility = new
+            .compatibility
+            .or(head.current.as_ref().map(|current| current.compatibility))
+            .unwrap_or_default();
+        if let Some(current) = head.current {
+            let old = json_value(&current.schema_json)
+                .map_err(|error| StoreError::Internal(format!("schema {}: {error}", current.schema_id)))?;
+            if old == *value
+                && current.status == SchemaStatus::Active
+                && current.compatibility == compatibility
+                && new.description.as_ref().is_none_or(|said| current.description.as_ref() == Some(said))
+            {
+                return Ok(Registered::Unchanged(current));
+            }
+            let value = value.clone();
+            let compared = bowline_runtime::compute(move || objection(compatibility, &old, &value)).await;
+            if let Some(problem) = compared.map_err(|error| StoreError::Internal(error.to_string()))? {
+                let (event_type, version) = (new.event_type.clone(), current.version);
+                return Err(RegisterError::Incompatible { event_type, version, problem });
+            }
+        }
+        Ok(Registered::Created(self.record(new, head.last_version.saturating_add(1), compatibility)))
     }
 
     fn check(&self, new: &NewSchema) -> Result<(), RegisterError> {

@@ -7,6 +7,7 @@ mod backtest_cursor;
 mod backtest_following;
 mod backtests;
 mod breaker;
+mod check;
 mod compose;
 mod dry_run;
 mod endpoints;
@@ -26,7 +27,7 @@ use bowline_deliveries::tables::JobStore;
 use bowline_http::schemas;
 use bowline_runtime::OpaqueArc;
 use bowline_store::StoreError;
-use bowline_store::features::{self, Feature};
+use bowline_store::features;
 use bowline_types::{StreamId, TenantId, Timestamp, json_value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -44,7 +45,6 @@ pub use self::endpoints::EndpointWithSecret;
 pub use self::explanation::{Compared, ConditionExplanation, EventSummary, Explanation, ScopeCheck};
 use self::room::Room;
 pub(crate) use self::switch::resume_jobs;
-use crate::endpoint_ref::endpoint_of;
 use crate::input::{TriggerChanges, TriggerInput, TriggerView};
 use crate::service::Dependencies;
 use crate::{Config, Missing, TriggerError, rules};
@@ -112,11 +112,7 @@ impl Handle {
         tenant_id: TenantId,
         input: TriggerInput,
     ) -> Result<TriggerView, TriggerError> {
-        let now = self.now();
-        self.check_registry(input.registry.as_deref())?;
-        let record = compose::new_record(tenant_id, input, self.actions(), now)?;
-        self.check_types(&record)?;
-        self.check_endpoints(&record, &[]).await?;
+        let record = self.validate_new(tenant_id, input, &[]).await?;
         Ok(self.view(&self.put(record, None).await?))
     }
 
@@ -292,18 +288,8 @@ impl Handle {
                 return Err(TriggerError::Changed { revision: before.revision });
             }
             let input = make(self.view(&before).into_input())?;
-            if input.registry != before.registry {
-                self.check_registry(input.registry.as_deref())?;
-            }
-            let revision = before.revision;
-            let known: Vec<Uuid> = before.actions.iter().filter_map(endpoint_of).collect();
-            let record = compose::next_record(before.clone(), input, self.actions(), self.now())?;
-            if (&record.registry, &record.conditions) != (&before.registry, &before.conditions) {
-                self.check_types(&record)?;
-            }
-            self.check_endpoints(&record, &known).await?;
-            self.check_replacements(&before, &record).await?;
-            match self.put(record, Some(revision)).await {
+            let record = self.validate_next(&before, input, &[]).await?;
+            match self.put(record, Some(before.revision)).await {
                 Err(TriggerError::Changed { .. }) if expected.is_none() => {}
                 Err(error) => return Err(error),
                 Ok(record) => {
@@ -329,10 +315,7 @@ impl Handle {
             TriggerRoom { bytes: bytes.unwrap_or(0), triggers_max, bytes_max: u64::MAX }
         } else {
             let bytes = bytes.map_err(TriggerError::Invalid)?;
-            let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
-            used.extend(rules::reads_nested_fields(&record).then_some(Feature::NESTED_FIELDS));
-            used.extend(rules::signer::is_tested(&record).then_some(Feature::SIGNED_BY));
-            for feature in used {
+            for feature in check::features_of(&record) {
                 features::require(&self.store().engine(), feature).await?;
             }
             self.0.room.admit(self.store(), &record, bytes, self.now()).await?;

@@ -51,3 +51,4 @@ pub use owners::{TRIGGER, TriggerOwners, trigger_owner};
 pub use part::TriggerPart;
 pub use rules::{IndexLookup, TriggerIndex};
 pub use service::{Dependencies, Service};
+pub use subscriptions::subscription_trigger;

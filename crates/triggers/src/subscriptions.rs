@@ -41,7 +41,7 @@ impl Handle {
         patterns: &[String],
         is_node_only: bool,
     ) -> Result<(), TriggerError> {
-        let (input, mut result) = (trigger(name, patterns, is_node_only).expanded(), Ok(()));
+        let (input, mut result) = (subscription_trigger(name, patterns, is_node_only).expanded(), Ok(()));
         let is_current = |stored: &[ConditionInput]| {
             stored.len() == input.conditions.len()
                 && stored.iter().zip(&input.conditions).all(|(old, new)| old.says_the_same(new))
@@ -69,7 +69,8 @@ impl Handle {
     }
 }
 
-fn trigger(agent: &str, patterns: &[String], is_node_only: bool) -> TriggerInput {
+/// The trigger that delivers the `events` of an agent's manifest.
+pub fn subscription_trigger(agent: &str, patterns: &[String], is_node_only: bool) -> TriggerInput {
     let (action_type, config) =
         (ActionKind::SendToAgent.as_str().to_owned(), Map::from_iter([("agent".to_owned(), json!(agent))]));
     TriggerInput {

@@ -9,12 +9,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_causation::calls::Calls as _;
 use bowline_deliveries::{ActionScope, TemplateNames};
-use bowline_http::{ApiError, Data, JsonBody, List, Member, PathParams, data};
+use bowline_http::{ApiError, Data, JsonBody, List, Member, PathParams, QuotaDemand, check_features, data};
 use bowline_schemas::InputSchema;
 use bowline_store::Permission;
 use bowline_store::features::{self, Feature};
 use bowline_types::{Code, TenantId};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -37,6 +37,19 @@ pub(super) struct CheckedAction {
     data: NamedAction,
     /// Whether it differs from the stored one, secrets included.
     changed: bool,
+    /// The quotas that it must fit.
+    quotas: Vec<QuotaDemand>,
+}
+
+/// New settings for an organization's actions.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ActionSettingsRequest {
+    /// Whether triggers and agents may call contracts without a named action.
+    inline_contract_calls: bool,
+    /// Only validate the request.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// List an organization's named actions, ordered by name.
@@ -112,7 +125,15 @@ pub(super) async fn check(
     JsonBody(definition): JsonBody<Definition>,
 ) -> Result<Json<CheckedAction>, ApiError> {
     let (action, changed) = prepare(&state, member.one(Permission::Admin)?, name, definition).await?;
-    Ok(Json(CheckedAction { data: action.into(), changed }))
+    let (engine, mut quotas) = (&state.service.engine, Vec::new());
+    if changed {
+        check_features(engine, &[Feature::NAMED_ACTIONS]).await?;
+        let stored = actions::list(engine, action.tenant_id).await?;
+        let count =
+            QuotaDemand::new("actions per organization", ACTIONS_MAX.unsigned_abs(), stored.len() as u64);
+        quotas.push(count.adding(stored.iter().all(|other| other.name != action.name).into()));
+    }
+    Ok(Json(CheckedAction { data: action.into(), changed, quotas }))
 }
 
 /// Delete a named action, and cancel its unsent calls.
@@ -150,16 +171,20 @@ pub(super) async fn settings(
 /// Replace an organization's settings for actions.
 #[utoipa::path(put, path = "/api/v1/action-settings", operation_id = "put_action_settings", tag = "actions",
     params(("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
-    request_body = ActionSettings,
+    request_body = ActionSettingsRequest,
     responses((status = 200, description = "The settings", body = Data<ActionSettings>)))]
 pub(super) async fn put_settings(
     State(state): State<ActionRoutes>,
     member: Member,
-    JsonBody(settings): JsonBody<ActionSettings>,
+    JsonBody(request): JsonBody<ActionSettingsRequest>,
 ) -> Result<Json<Data<ActionSettings>>, ApiError> {
     let (tenant_id, engine) = (member.one(Permission::Admin)?, &state.service.engine);
+    let settings = ActionSettings { inline_contract_calls: request.inline_contract_calls };
     if !settings.inline_contract_calls {
-        features::require(engine, Feature::NAMED_ACTIONS).await?;
+        match request.dry_run {
+            true => check_features(engine, &[Feature::NAMED_ACTIONS]).await?,
+            false => features::require(engine, Feature::NAMED_ACTIONS).await?,
+        }
     } else if let Some(action) = actions::list(engine, tenant_id)
         .await?
         .iter()
@@ -169,6 +194,9 @@ pub(super) async fn put_settings(
             "inline_contract_calls",
             format!("would bypass the approval of the action `{}`", action.name),
         ));
+    }
+    if request.dry_run {
+        return Ok(data(settings));
     }
     documents::set(engine, tenant_id, (documents::SETTINGS, ""), Some(json!(settings))).await?;
     state.audit(&member, tenant_id, "action.settings_changed", json!(settings).to_string()).await;

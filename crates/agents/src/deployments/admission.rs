@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{BEGAN, Deployments, check, event};
-use crate::host::{AgentRegistration, Host, HostError, instances};
+use crate::host::{AgentRegistration, Host, HostError};
 use crate::model::deployment::{Deployment, DeploymentRecord, DeploymentState, Strategy};
 use crate::model::{AgentName, Manifest};
 use crate::sandbox::{AgentModule, Identity, raise_default_limits};
@@ -93,26 +93,6 @@ impl Deployments {
             }
             None => self.known(id),
         }
-    }
-
-    /// Checks a request's manifest, signature and names. It compiles and changes nothing.
-    ///
-    /// # Errors
-    /// The one that deploying it would return.
-    pub(crate) fn validate(&self, mut request: DeployRequest) -> Result<(), HostError> {
-        let (host, tools) = (&self.0.host, &self.0.tools);
-        check::request(host, tools, &request)?;
-        let present = host.agents().find(request.tenant_id, request.name.as_str());
-        if let Some(agent) = &present {
-            check::first(host, agent)?;
-        }
-        let first = (present.as_ref().map_or_else(AgentId::random, |agent| agent.id()), &request.name);
-        let previous = present.map(|agent| agent.manifest());
-        instances::check_names(host.agents(), request.tenant_id, first, request.manifest.scaling.instances)
-            .and_then(|()| {
-                tools.secrets().seal(request.tenant_id, &mut request.manifest, previous.as_deref())
-            })
-            .map_err(|problem| HostError::Manifest(vec![problem]))
     }
 
     /// Returns `None` if the compilation continues in the background.

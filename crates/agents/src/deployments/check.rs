@@ -2,6 +2,8 @@
 //!
 //! The module is started once beside the agent, with a copy of the agent's keys. Its effects are dropped.
 
+use std::sync::Arc;
+
 use bowline_runtime::compute;
 
 use super::turns::CompileTurn;
@@ -70,20 +72,7 @@ pub(super) async fn module(
     host.store().check_capacity()?;
     let (host, store) = (host.clone(), host.store());
     let check = move || -> Result<(AgentModule, Vec<u8>), HostError> {
-        // A start may take as long as a call, and only modules of the same organization wait for that.
-        let CompileTurn { tenant: _tenant, processor } = turn;
-        let module = host.sandbox().module(&code)?;
-        drop(processor);
-        let bytes_max = identity.manifest.resources.storage_kib << 10;
-        let mut keys = AgentKeys::from_records(host.store().keys(identity.id)?, bytes_max);
-        let (report, resident) = Resident::start(&module, &identity, &mut keys, None);
-        drop(resident);
-        if let Err(failure) = report.result {
-            // The agent has no log yet, so the error carries the traceback or the exceeded limit.
-            let lines = report.effects.logs.iter().filter(|line| line.level >= LogLevel::Warn);
-            let log: String = lines.take(LOG_LINES_SHOWN).flat_map(|line| ["\n", &line.text]).collect();
-            return Err(ModuleRefused::Invalid(format!("the module does not start: {failure}{log}")).into());
-        }
+        let module = start(&host, &identity, &code, turn)?;
         host.store().put_code(&code)?;
         Ok((module, code))
     };
@@ -92,4 +81,43 @@ pub(super) async fn module(
         store.write(vec![Change::Code(code)]).await?;
     }
     Ok(module)
+}
+
+/// Compiles a module and starts it once. It blocks its thread.
+pub(super) fn start(
+    host: &Host,
+    identity: &Identity,
+    code: &[u8],
+    turn: CompileTurn,
+) -> Result<AgentModule, HostError> {
+    // A start may take as long as a call, and only modules of the same organization wait for that.
+    let CompileTurn { tenant: _tenant, processor } = turn;
+    let module = host.sandbox().module(code)?;
+    drop(processor);
+    let bytes_max = identity.manifest.resources.storage_kib << 10;
+    let mut keys = AgentKeys::from_records(host.store().keys(identity.id)?, bytes_max);
+    let (report, resident) = Resident::start(&module, identity, &mut keys, None);
+    drop(resident);
+    if let Err(failure) = report.result {
+        // The agent has no log yet, so the error carries the traceback or the exceeded limit.
+        let lines = report.effects.logs.iter().filter(|line| line.level >= LogLevel::Warn);
+        let log: String = lines.take(LOG_LINES_SHOWN).flat_map(|line| ["\n", &line.text]).collect();
+        return Err(ModuleRefused::Invalid(format!("the module does not start: {failure}{log}")).into());
+    }
+    Ok(module)
+}
+
+/// Rejects the removal of an instance that holds data.
+pub(super) async fn removal(
+    host: &Host,
+    instance: &Arc<Agent>,
+    allow_state_loss: bool,
+) -> Result<(), HostError> {
+    if allow_state_loss || !host.holds_data(instance).await? {
+        return Ok(());
+    }
+    Err(HostError::Failed(format!(
+        "{} holds state, keys or timers; use --allow-state-loss to remove it",
+        instance.name()
+    )))
 }

@@ -14,27 +14,25 @@ pub(super) async fn require(
     manifest: &Manifest,
     module: &AgentModule,
 ) -> Result<(), StoreError> {
-    if !manifest.actions.is_empty() || !manifest.events.is_empty() {
-        features::require(engine, Feature::NATIVE_ACTIONS).await?;
-    }
-    if manifest.actions.values().any(|grant| grant.named.is_some()) {
-        features::require(engine, Feature::NAMED_ACTIONS).await?;
-    }
-    if manifest.signed_by.is_some() {
-        features::require(engine, Feature::SIGNED_BY).await?;
-    }
-    if manifest
-        .tools
-        .values()
-        .flat_map(|tool| tool.headers.keys())
-        .any(|name| name.eq_ignore_ascii_case("idempotency-key"))
-    {
-        features::require(engine, Feature::TOOL_KEYS).await?;
+    for feature in shared(manifest) {
+        features::require(engine, feature).await?;
     }
     if !module.is_metered() || manifest.mcp.is_some() || manifest.tools.values().any(is_extended) {
         features::record(engine, Feature::AGENT_EXTENSIONS).await?;
     }
     Ok(())
+}
+
+/// The features that every node of the database must support.
+pub(super) fn shared(manifest: &Manifest) -> Vec<Feature> {
+    let mut headers = manifest.tools.values().flat_map(|tool| tool.headers.keys());
+    let features = [
+        (!manifest.actions.is_empty() || !manifest.events.is_empty()).then_some(Feature::NATIVE_ACTIONS),
+        manifest.actions.values().any(|grant| grant.named.is_some()).then_some(Feature::NAMED_ACTIONS),
+        manifest.signed_by.is_some().then_some(Feature::SIGNED_BY),
+        headers.any(|name| name.eq_ignore_ascii_case("idempotency-key")).then_some(Feature::TOOL_KEYS),
+    ];
+    features.into_iter().flatten().collect()
 }
 
 fn is_extended(tool: &ToolAccess) -> bool {

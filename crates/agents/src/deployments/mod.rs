@@ -7,6 +7,7 @@
 
 mod admission;
 mod check;
+mod dry_run;
 mod features;
 mod registry;
 mod replication;
@@ -29,6 +30,7 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 pub(crate) use self::admission::DeployRequest;
+pub use self::dry_run::DeploymentCheck;
 use self::registry::{DeploymentRegistry, Halt};
 use self::rollout::{Rollout, Setback, group, switch_all};
 pub use self::signature::deployment_hash;

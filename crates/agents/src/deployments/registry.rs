@@ -98,13 +98,19 @@ impl DeploymentRegistry {
     /// # Errors
     /// Another one of its agent is open.
     pub(super) fn begin(&mut self, record: DeploymentRecord) -> Result<(), HostError> {
-        if let Some(DeploymentRecord { id, agent, .. }) = self.open_of(record.tenant_id, &record.agent) {
+        self.check_idle(record.tenant_id, &record.agent)?;
+        self.records.insert(record.id, record);
+        Ok(())
+    }
+
+    /// Fails if the agent has an open deployment.
+    pub(super) fn check_idle(&self, tenant_id: TenantId, name: &AgentName) -> Result<(), HostError> {
+        if let Some(DeploymentRecord { id, agent, .. }) = self.open_of(tenant_id, name) {
             let problem = format!(
                 "deployment {id} of this agent is in progress; wait, or roll it back with `bowline agent rollback {agent}`"
             );
             return Err(HostError::Failed(problem));
         }
-        self.records.insert(record.id, record);
         Ok(())
     }
 

@@ -204,13 +204,7 @@ impl Rollout<'_> {
     }
 
     async fn check_removal(&self, instance: &Arc<Agent>) -> Result<(), HostError> {
-        if self.record.allow_state_loss || !self.host.holds_data(instance).await? {
-            return Ok(());
-        }
-        Err(HostError::Failed(format!(
-            "{} holds state, keys or timers; use --allow-state-loss to remove it",
-            instance.name()
-        )))
+        super::check::removal(self.host, instance, self.record.allow_state_loss).await
     }
 
     /// Adds the instances that the manifest wants, and removes those that are too many.

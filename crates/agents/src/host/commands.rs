@@ -40,6 +40,7 @@ pub(super) enum UnloadReason {
 pub(super) enum InstanceCommand {
     Unload { reason: UnloadReason, done: Option<oneshot::Sender<Result<(), String>>> },
     Checkpoint { done: oneshot::Sender<Result<(), String>> },
+    CheckInstall { revision: Revision, done: oneshot::Sender<Result<(), HostError>> },
     Install { revision: Revision, allow_state_loss: bool, done: oneshot::Sender<Result<(), HostError>> },
 }
 
@@ -63,6 +64,13 @@ impl Agent {
         });
         told.await.unwrap_or(Err(StoreFault::Closed.into()))
     }
+
+    /// Fails if [`Self::install`] would. The current version keeps running.
+    pub(crate) async fn check_install(self: &Arc<Self>, revision: Revision) -> Result<(), HostError> {
+        let (done, result) = oneshot::channel();
+        self.adjust(|schedule| schedule.command(InstanceCommand::CheckInstall { revision, done }));
+        result.await.unwrap_or(Err(StoreFault::Closed.into()))
+    }
 }
 
 impl Worker {
@@ -82,6 +90,9 @@ impl Worker {
             }
             InstanceCommand::Checkpoint { done } => {
                 let _ = done.send(self.checkpoint(agent, execution));
+            }
+            InstanceCommand::CheckInstall { revision, done } => {
+                let _ = done.send(self.check_install(agent, execution, &revision));
             }
             InstanceCommand::Install { revision, allow_state_loss, done } => {
                 match self.install(agent, execution, revision, allow_state_loss) {
@@ -150,6 +161,31 @@ impl Worker {
         if !report.effects.is_empty() {
             self.apply(agent, &agent.occasion(&json!({ "event": "shutdown" })), report.effects, Vec::new());
         }
+    }
+
+    /// Starts another version with copies of the keys and the state, and drops it with its effects.
+    fn check_install(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        revision: &Revision,
+    ) -> Result<(), HostError> {
+        if self.host().node().gate.is_stopped() {
+            return Err(HostError::State { from: AgentState::Stopped, command: "change version" });
+        }
+        let had_keys = agent.schedule().has_keys;
+        self.load_keys(agent, execution)?;
+        let mut keys = execution.keys.clone();
+        if !had_keys {
+            self.drop_keys(agent, execution);
+        }
+        let started = self.state_for(agent, execution, revision).and_then(|state| match state {
+            Some(state) => self.import(agent, revision, &mut keys, &state),
+            None => self.instantiate(agent, revision, &mut keys, None),
+        });
+        started
+            .map(drop)
+            .map_err(|problem| HostError::Failed(format!("{} cannot be upgraded: {problem}", agent.name())))
     }
 
     /// Replaces the version that runs.

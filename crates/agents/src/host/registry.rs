@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use bowline_http::QuotaDemand;
 use bowline_runtime::OpaqueArc;
 use bowline_types::{AgentId, TenantId};
 
@@ -185,6 +186,15 @@ impl Registry {
     /// The number of a new deployment.
     pub(super) fn next_position(&self) -> u64 {
         self.0.position.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The tighter of the limits on an organization's new agents, on an unclustered node.
+    pub(crate) fn quota(&self, tenant_id: TenantId) -> QuotaDemand {
+        let maps = self.maps();
+        let of_tenant = maps.tenants.get(&tenant_id).map_or(0, |tenant| tenant.by_name.len());
+        let own = QuotaDemand::new("agents.per_tenant_max", self.0.per_tenant_max as u64, of_tenant as u64);
+        let all = QuotaDemand::new("agents.agents_max", self.0.agents_max as u64, maps.by_id.len() as u64);
+        if all.available < own.available { all } else { own }
     }
 
     /// Adds a new agent.

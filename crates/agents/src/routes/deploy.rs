@@ -26,9 +26,9 @@ use tokio_util::sync::CancellationToken;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forwarding::node_unavailable;
-use super::node_request::{NodeRequest, Rendered};
+use super::node_request::{NodeRequest, Rendered, render};
 use super::{AgentRoutes, Open, read, wait_max, whole};
-use crate::deployments::DeployRequest;
+use crate::deployments::{DeployRequest, DeploymentCheck};
 use crate::host::HostError;
 use crate::model::deployment::{Deployment, Strategy};
 use crate::model::{AgentName, MODULE_BYTES_MAX, Manifest};
@@ -123,41 +123,33 @@ pub(super) async fn deploy(
     ))
 }
 
-/// Validate a deployment's manifest, signature and instance names, without compiling the module or changing anything.
+/// Validate a deployment, and start its module with a copy of the agent's state, without deploying it.
 #[utoipa::path(post, path = "/api/v1/agent-deployments/check", operation_id = "check_agent_deployment", tag = "agents", request_body = NewAgent, responses(
-    (status = 204, description = "No problem was found"),
-    (status = 400, description = "`INVALID_SIGNATURE`, or an invalid manifest; the details list the invalid fields"),
-    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is an instance of another one"),
+    (status = 200, description = "No problem was found", body = DeploymentCheck),
+    (status = 400, description = "`INVALID_WASM`, `INVALID_SIGNATURE`, or an invalid manifest; the details list the invalid fields"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the state cannot be carried over, another deployment is in progress, or the agent is an instance of another one"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
 pub(super) async fn check(
     State(state): State<AgentRoutes>,
     access: Access,
     member: Member,
     request: Request,
-) -> Result<StatusCode, ApiError> {
+) -> Result<Json<Rendered>, ApiError> {
     member.any(Permission::Admin)?;
     let upload = Upload::read(request, &access).await;
     let open = state.writable().await?;
     let tenant_id = member.one(Permission::Admin)?;
-    let (new, upload): (NewAgent, _) = upload?;
-    let current =
-        || open.host.agents().find(tenant_id, new.name.as_str()).map(|agent| agent.manifest().masked());
-    let manifest = patched(new.manifest.or_else(current).unwrap_or_default(), new.manifest_patch)?;
-    open.host.deployments().validate(DeployRequest {
-        tenant_id,
-        name: new.name,
-        code: upload.code.unwrap_or_default(),
-        manifest,
-        strategy: new.strategy.unwrap_or_default(),
-        signature: new.signature,
-        allow_state_loss: new.allow_state_loss,
-        by: member.who(),
-        request_ended: CancellationToken::new(),
-        time_max: Duration::ZERO,
-        prefers_async: false,
-        base_version: None,
-    })?;
-    Ok(StatusCode::NO_CONTENT)
+    let (NewAgent { name, manifest, manifest_patch, strategy, signature, allow_state_loss, .. }, upload) =
+        upload?;
+    let new = NewVersion { _module: None, manifest, manifest_patch, strategy, signature, allow_state_loss };
+    let group = new.supervision_group();
+    let request =
+        NodeRequest::CheckDeployment(Box::new(upload.into_call(&member, (tenant_id, name.clone()), new)));
+    match open.at_chosen(&request, || open.node_for(tenant_id, &name, group.as_deref(), None)).await {
+        // The agent's node may run an earlier release.
+        Err(error) if error.code() == Code::OutcomeUnknown => render(DeploymentCheck::default()).map(Json),
+        result => result.map(Json),
+    }
 }
 
 /// Deploy a new version of an agent with a new module, a new manifest, or both.
@@ -208,6 +200,23 @@ impl Upload {
             ));
         }
         Ok((parse_json(&rest)?, Self { code, prefers_async, deadline }))
+    }
+
+    fn into_call(
+        self,
+        member: &Member,
+        (tenant_id, name): (TenantId, AgentName),
+        new: NewVersion,
+    ) -> DeployCall {
+        DeployCall {
+            tenant_id,
+            name,
+            new,
+            code: self.code.map(|code| ModuleBytes(code.into())),
+            by: member.who(),
+            time_max: self.deadline.saturating_duration_since(Instant::now()),
+            prefers_async: self.prefers_async,
+        }
     }
 }
 
@@ -291,15 +300,7 @@ impl Open {
         let group = new.supervision_group();
         let choose = || self.node_for(tenant_id, &name, group.as_deref(), requested.as_ref());
         choose()?;
-        let call = DeployCall {
-            tenant_id,
-            name: name.clone(),
-            new,
-            code: upload.code.map(|code| ModuleBytes(code.into())),
-            by: member.who(),
-            time_max: upload.deadline.saturating_duration_since(Instant::now()),
-            prefers_async: upload.prefers_async,
-        };
+        let call = upload.into_call(member, (tenant_id, name.clone()), new);
         let deployment = self.at_chosen(&NodeRequest::Deploy(Box::new(call)), choose).await?;
         self.record(member, tenant_id, "agent.deployed", name.clone()).await;
         if let Some(agent) = self.host.agents().find(tenant_id, name.as_str()) {
@@ -350,6 +351,21 @@ impl Open {
     }
 
     pub(super) async fn deploy_here(&self, call: DeployCall) -> Result<Deployment, ApiError> {
+        let request = self.request_of(call).await?;
+        // This is dropped with the request, also if the client disconnects.
+        let _request = request.request_ended.clone().drop_guard();
+        let deployments = self.host.deployments().clone();
+        let deployment = whole(async move { Box::pin(deployments.deploy(request)).await }).await?;
+        self.committed().await.map(|()| deployment)
+    }
+
+    pub(super) async fn check_here(&self, call: DeployCall) -> Result<DeploymentCheck, ApiError> {
+        let request = self.request_of(call).await?;
+        Ok(self.host.deployments().dry_run(request).await?)
+    }
+
+    /// Completes a call with what it inherits from the current version.
+    async fn request_of(&self, call: DeployCall) -> Result<DeployRequest, ApiError> {
         let DeployCall { tenant_id, name, new, code, by, time_max, prefers_async } = call;
         if let Some(member) = &self.member {
             if member.settled_standing().await != Standing::Majority {
@@ -368,7 +384,7 @@ impl Open {
         let manifest =
             new.manifest.or_else(|| current.map(|current| current.manifest.masked())).unwrap_or_default();
         let manifest = patched(manifest, new.manifest_patch)?;
-        let request = DeployRequest {
+        Ok(DeployRequest {
             tenant_id,
             name,
             code: match code {
@@ -384,12 +400,7 @@ impl Open {
             time_max,
             prefers_async,
             base_version: current.filter(|_| inherits).map(|current| current.version),
-        };
-        // This is dropped with the request, also if the client disconnects.
-        let _request = request.request_ended.clone().drop_guard();
-        let deployments = self.host.deployments().clone();
-        let deployment = whole(async move { Box::pin(deployments.deploy(request)).await }).await?;
-        self.committed().await.map(|()| deployment)
+        })
     }
 
     async fn code_of(&self, version: Option<&VersionRecord>) -> Result<Vec<u8>, ApiError> {

@@ -38,6 +38,8 @@ pub(super) type Rendered = Box<RawValue>;
 pub(super) enum NodeRequest {
     Owner(AgentId, OwnerRequest),
     Deploy(Box<DeployCall>),
+    /// A variant of its own, so that an earlier release rejects it instead of deploying.
+    CheckDeployment(Box<DeployCall>),
     /// Cancels the first deployment of an agent, if this node is compiling it.
     CancelDeployment {
         id: Uuid,
@@ -93,6 +95,7 @@ impl NodeRequest {
             Self::Owner(_, OwnerRequest::Show { .. } | OwnerRequest::Deployment(_)) => READ_TIME,
             Self::Owner(..)
             | Self::Deploy(_)
+            | Self::CheckDeployment(_)
             | Self::Drain(_)
             | Self::Collect { .. }
             | Self::ChangeAll { .. } => CHANGE_TIME,
@@ -104,7 +107,12 @@ impl NodeRequest {
     pub(super) fn needs_current_replica(&self) -> bool {
         matches!(
             self,
-            Self::Owner(..) | Self::Deploy(_) | Self::CatchUp | Self::Drain(_) | Self::ChangeAll { .. }
+            Self::Owner(..)
+                | Self::Deploy(_)
+                | Self::CheckDeployment(_)
+                | Self::CatchUp
+                | Self::Drain(_)
+                | Self::ChangeAll { .. }
         )
     }
 }
@@ -119,6 +127,7 @@ impl Open {
             match request {
                 NodeRequest::Owner(id, request) => self.execute_as_owner(self.owned(id)?, request).await,
                 NodeRequest::Deploy(call) => render(self.deploy_here(*call).await?),
+                NodeRequest::CheckDeployment(call) => render(Box::pin(self.check_here(*call)).await?),
                 NodeRequest::CancelDeployment { id, by } => render(self.roll_back_here(id, by).await.ok()),
                 NodeRequest::Agents(ids) => {
                     let agents = ids.into_iter().filter_map(|id| self.owned(id).ok());

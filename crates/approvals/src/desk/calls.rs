@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::native::{StartApproval, submit_step};
 use super::{Desk, NewInstance};
 use crate::caller::Caller;
-use crate::definition::Outcome;
+use crate::definition::{Definition, Outcome};
 use crate::instance::{EventPosition, Instance};
 use crate::people::MACHINE;
 use crate::record::{Action, Method, Record, Roles};
@@ -28,6 +28,40 @@ impl Desk {
     /// Reports the outcomes of calls' requests to this node's named actions.
     pub(crate) fn connect(&self, automation: &Automation) {
         self.0.automation.get_or_init(|| automation.clone());
+    }
+
+    /// Why no call could be approved with this workflow, whatever its arguments. An invalid workflow is not examined.
+    pub(crate) fn call_problem(&self, tenant_id: TenantId, definition: &Definition) -> Option<&'static str> {
+        if !definition.problems().is_empty() {
+            return None;
+        }
+        let caller =
+            self.node(tenant_id, Method::ApiKey, "the node".to_owned(), Roles::from([MACHINE.to_owned()]));
+        let definition = Box::new(definition.clone().with_resolved_outcomes());
+        let hash = definition.hash();
+        let action = Action::Start {
+            workflow_id: Uuid::nil(),
+            workflow_version: 1,
+            definition,
+            title: String::new(),
+            data: serde_json::json!({}),
+        };
+        let instance = self.unsaved(&caller, Uuid::nil(), hash, action).ok()?;
+        let is_unconditional = instance.transitions().all(|rule| rule.conditions.is_empty());
+        approver_problem(&instance).or_else(|| start_problem(&caller, &instance).filter(|_| is_unconditional))
+    }
+
+    /// The request that `start` would begin.
+    fn unsaved(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        workflow_hash: Hash,
+        start: Action,
+    ) -> Result<Instance, String> {
+        let record = Record::new(caller.actor.clone(), Instance::unseen(workflow_hash), start);
+        let position = EventPosition { version: 1, number: 0, at: self.now(), payload: Hash::ZERO, bytes: 0 };
+        Instance::begin(id, &record, position).map_err(|objection| objection.to_string())
     }
 }
 
@@ -115,25 +149,27 @@ impl StartApproval {
             title: approval.title.clone(),
             data: approval.data.clone(),
         };
-        let record = Record::new(caller.actor.clone(), Instance::unseen(workflow.hash), action);
-        let position =
-            EventPosition { version: 1, number: 0, at: self.desk.now(), payload: Hash::ZERO, bytes: 0 };
-        let instance = Instance::begin(approval.id, &record, position)
-            .map_err(|objection| ActionError::Rejected(objection.to_string()))?;
-        let has_approver = instance.definition.transitions.iter().any(|rule| {
-            instance.analysis().outcome(rule.to_state) == Some(Outcome::Approved)
-                && !rule.required_roles.iter().eq([MACHINE])
-        });
-        let problem = if !has_approver {
-            "no person can approve in this workflow"
-        } else if instance.is_draft()
-            && !instance.is_reviewed_as_draft()
-            && submit_step(&caller, &instance).is_none()
-        {
-            "the workflow must start with a review, or have one submit step that the role MACHINE may take with these arguments"
-        } else {
-            return Ok(instance);
-        };
-        Err(ActionError::Rejected(problem.to_owned()))
+        let instance =
+            self.desk.unsaved(&caller, approval.id, workflow.hash, action).map_err(ActionError::Rejected)?;
+        match approver_problem(&instance).or_else(|| start_problem(&caller, &instance)) {
+            Some(problem) => Err(ActionError::Rejected(problem.to_owned())),
+            None => Ok(instance),
+        }
     }
+}
+
+fn approver_problem(instance: &Instance) -> Option<&'static str> {
+    let has_approver = instance.definition.transitions.iter().any(|rule| {
+        instance.analysis().outcome(rule.to_state) == Some(Outcome::Approved)
+            && !rule.required_roles.iter().eq([MACHINE])
+    });
+    (!has_approver).then_some("no person can approve in this workflow")
+}
+
+fn start_problem(caller: &Caller, instance: &Instance) -> Option<&'static str> {
+    let is_stuck =
+        instance.is_draft() && !instance.is_reviewed_as_draft() && submit_step(caller, instance).is_none();
+    is_stuck.then_some(
+        "the workflow must start with a review, or have one submit step that the role MACHINE may take with these arguments",
+    )
 }

@@ -14,7 +14,13 @@ use crate::record::Record;
 
 impl Desk {
     pub(super) async fn require_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
-        self.require_extensions(definition.uses_paths() || definition.uses_extensions()).await
+        self.require_extensions(is_extended(definition)).await
+    }
+
+    /// Like [`Self::require_workflow_support`], but records nothing.
+    pub(super) async fn check_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
+        let feature = is_extended(definition).then_some(Feature::APPROVAL_EXTENSIONS);
+        bowline_http::check_features(&self.0.engine, feature.as_slice()).await
     }
 
     pub(super) async fn require_step_support(
@@ -40,4 +46,8 @@ impl Desk {
         }
         Ok(())
     }
+}
+
+fn is_extended(definition: &Definition) -> bool {
+    definition.uses_paths() || definition.uses_extensions()
 }

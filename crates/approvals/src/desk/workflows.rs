@@ -75,6 +75,17 @@ impl Desk {
         self.put_workflow(caller, id, before, version, Some(definition)).await
     }
 
+    /// Fails if publishing the workflow would, and changes nothing.
+    pub(crate) async fn check_publication(
+        &self,
+        caller: &Caller,
+        definition: Definition,
+    ) -> Result<(), Refusal> {
+        caller.require_admin()?;
+        Refusal::unless_valid(&self.problems(caller.tenant_id, &definition).await?)?;
+        Ok(self.check_workflow_support(&definition.with_resolved_outcomes()).await?)
+    }
+
     /// The warnings for a template that is to become the next version of `id`, or a new workflow. An invalid one has none.
     pub(crate) async fn warnings(
         &self,

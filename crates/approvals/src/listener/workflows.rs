@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use bowline_http::{Access, AnswerRoom, JsonBody, Params, PathParams, Work, routes, snake_case};
+use bowline_http::{Access, AnswerRoom, JsonBody, Params, PathParams, Work, WriteCheck, routes, snake_case};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,7 @@ const WORKFLOW_BYTES: usize = 128 << 10;
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
         .routes(routes!(check).into())
+        .routes(routes!(check_publication).into())
         .routes(routes!(stats).into())
         .routes(routes!(one, publish_next, change, retire).into())
         .layer(Extension(WithoutQuery))
@@ -252,6 +253,9 @@ pub struct Verdict {
     #[serde(default)]
     #[schema(required = true)]
     pub warnings: Vec<Problem>,
+    /// Why a named action cannot use the workflow for its approval. It does not prevent publication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub call_problem: Option<String>,
 }
 
 /// Validate a workflow without publishing it.
@@ -269,7 +273,24 @@ async fn check(
     let problems = desk.problems(caller.tenant_id, &definition).await?;
     let warnings = desk.warnings(caller.tenant_id, None, &definition).await?;
     let inferred_outcomes = if problems.is_empty() { definition.inferred_outcomes() } else { Vec::new() };
-    Ok(done(Verdict { is_valid: problems.is_empty(), problems, inferred_outcomes, warnings }))
+    let call_problem = desk.call_problem(caller.tenant_id, &definition).map(str::to_owned);
+    Ok(done(Verdict { is_valid: problems.is_empty(), problems, inferred_outcomes, warnings, call_problem }))
+}
+
+/// Check that the caller can publish a workflow now, without publishing it.
+#[utoipa::path(post, path = "/check-publication", operation_id = "check_workflow_publication", tag = "workflows",
+    request_body(content = Definition, description = "JSON, or YAML with `Content-Type: application/yaml`"),
+    responses(
+    (status = 200, description = "The workflow can be published", body = Done<WriteCheck>), StepRefusals))]
+async fn check_publication(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    Template(definition): Template,
+) -> Answer<WriteCheck> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    desk.check_publication(&caller, definition).await?;
+    Ok(done(WriteCheck::default()))
 }
 
 /// Publish a workflow.

@@ -2,9 +2,11 @@
 //!
 //! Each step is chosen from the chain's state, so an interrupted deployment is completed by repeating it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_causation::{ActionError, CausedBy, Journal};
+use bowline_http::{ApiError, QuotaDemand};
 use bowline_runtime::compute;
 use bowline_types::{EventId, TenantId};
 use bowline_ves::Hash;
@@ -13,7 +15,8 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::{Accounts, Order, Signed};
-use crate::execution::{self, ContractRecord};
+use crate::config::Mode;
+use crate::execution::{self, Asker, CallTrace, ContractRecord, cost_max};
 use crate::rpc::Refusal;
 use crate::{Action, Address, ChainCode, TxId};
 
@@ -28,6 +31,17 @@ pub enum Change {
     Updated,
     /// It already has this code.
     Unchanged,
+}
+
+/// The result of executing a deployment on the current state and discarding its effects.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DeploymentSimulation {
+    /// Why the deployment or its `init` call would fail; null if it would succeed.
+    pub failure: Option<String>,
+    /// The contracts that were called, on whose code the result depends.
+    pub called: Vec<String>,
+    /// The spending limit and the balance that its fees must fit.
+    pub quotas: Vec<QuotaDemand>,
 }
 
 pub(crate) struct Deployment {
@@ -61,6 +75,43 @@ impl Accounts {
             Ok(change)
         };
         compute(compile).await?
+    }
+
+    /// Executes the first transaction of a deployment that [`Self::plan`] has accepted, and keeps nothing.
+    pub(crate) async fn simulate(&self, deployment: &Deployment) -> Result<DeploymentSimulation, ApiError> {
+        let Some(action) = self.next_step(deployment)? else { return Ok(DeploymentSimulation::default()) };
+        let (tenant_id, config) = (deployment.tenant_id, &self.chain.config);
+        if self.chain.handle.mode() != Mode::Sequencer {
+            let failure = Some("this node follows the chain; send the request to the sequencer".to_owned());
+            return Ok(DeploymentSimulation { failure, ..DeploymentSimulation::default() });
+        }
+        // A second transaction activates an upgrade.
+        let is_upgrade = matches!(action, Action::Upgrade { .. });
+        let transaction = self.next(tenant_id, action, config.execution.gas_limit)?;
+        let (account, cost) = (transaction.sender, u64::try_from(cost_max(&transaction)).unwrap_or(u64::MAX));
+        let shared = Arc::clone(self.chain.handle.shared());
+        let permit = shared.executor.turns().next(Asker::Tenant(tenant_id)).await.map_err(Refusal::from)?;
+        let execute = move || {
+            let (_permit, view) = (permit, shared.state().view());
+            Ok::<_, Refusal>(shared.executor.trace(&view, &shared.next_block(&view)?, &transaction)?)
+        };
+        let (receipt, trace) = compute(execute).await.map_err(Refusal::from)??;
+        let (limit, spent) = (config.accounts.daily_spend_max, self.spent_today(tenant_id).await?);
+        // A limit of 0 also forbids free transactions.
+        let charged = cost.saturating_mul(1 + u64::from(is_upgrade)).max(u64::from(limit == 0));
+        let mut quotas =
+            vec![QuotaDemand::new("chain.accounts.daily_spend_max", limit, spent).adding(charged)];
+        if config.faucet == 0 {
+            let balance = QuotaDemand::new(
+                &format!("the balance of account {account}"),
+                self.state(&account)?.balance,
+                0,
+            );
+            let required = cost.saturating_add(if is_upgrade { receipt.fee } else { 0 });
+            quotas.push(balance.adding(receipt.fee).requiring(required));
+        }
+        let failure = receipt.outcome.err().map(|failure| failure.message);
+        Ok(DeploymentSimulation { failure, called: called(&trace.calls).into_iter().collect(), quotas })
     }
 
     /// Returns the last transaction, if any was needed. The request's time limit bounds the wait.
@@ -115,4 +166,8 @@ impl Accounts {
             None => Some(Action::Upgrade { contract, code, migrate: None }),
         })
     }
+}
+
+fn called(calls: &[CallTrace]) -> BTreeSet<String> {
+    calls.iter().flat_map(|call| called(&call.calls).into_iter().chain([call.contract.to_string()])).collect()
 }

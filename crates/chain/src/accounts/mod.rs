@@ -24,8 +24,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{OnceCell, OwnedMutexGuard};
 
 use self::call::Call;
-pub use self::deploy::Change;
 pub(crate) use self::deploy::Deployment;
+pub use self::deploy::{Change, DeploymentSimulation};
 use crate::execution::{self, AccountState, cost_max};
 use crate::rpc::Refusal;
 use crate::service::Chain;

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::ChainRoutes;
-use crate::accounts::{Change, Deployment};
+use crate::accounts::{Change, Deployment, DeploymentSimulation};
 use crate::execution::input_of;
 
 /// The account that the node holds for an organization. Amounts are in the fee token's smallest unit.
@@ -39,7 +39,7 @@ pub(super) struct ContractDefinition {
     code: String,
     /// A function to call if the contract is created.
     init: Option<ContractInit>,
-    /// Only validate the request and report the change.
+    /// Only validate and simulate the request, and report the change.
     #[serde(default)]
     dry_run: bool,
 }
@@ -63,6 +63,9 @@ pub struct ContractDeployment {
     pub code_hash: String,
     /// The last transaction; null if none was sent.
     pub transaction: Option<String>,
+    /// The simulated deployment; present only in a dry run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub simulation: Option<DeploymentSimulation>,
 }
 
 /// Retrieve the account that signs the organization's `call_contract` actions.
@@ -88,7 +91,7 @@ pub(super) async fn account(
 
 /// Deploy or upgrade a contract from the organization's account, and activate that version. Repeating the request is safe.
 #[utoipa::path(put, path = "/api/v1/chain/contracts", operation_id = "put_contract", tag = "chain", request_body = ContractDefinition, responses(
-    (status = 200, description = "The module is active, or the dry run found no problem", body = Data<ContractDeployment>),
+    (status = 200, description = "The module is active, or the result of the dry run", body = Data<ContractDeployment>),
     (status = 400, description = "The module is invalid, another account owns the contract, or the account cannot pay"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn put_contract(
@@ -107,7 +110,9 @@ pub(super) async fn put_contract(
     };
     let change = Box::pin(accounts.plan(&deployment)).await?;
     let transaction = if dry_run { None } else { Box::pin(accounts.deploy(&deployment)).await? };
+    let simulation = if dry_run { Some(Box::pin(accounts.simulate(&deployment)).await?) } else { None };
     Ok(data(ContractDeployment {
+        simulation,
         change,
         code_hash: deployment.code_hash().to_string(),
         transaction: transaction.map(|id| id.to_string()),

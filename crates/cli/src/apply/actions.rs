@@ -4,29 +4,34 @@
 //! that the whole file would leave.
 
 use bowline_client::Call;
+use bowline_gateway::responses::QuotaDemand;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Plan;
-use super::api::{Api, text};
+use super::api::{Api, SETTINGS, text};
 use super::file::{INLINE_CONTRACT_CALLS, Kind, Resource};
 use crate::terminal::exit::Failure;
-
-const SETTINGS: &[&str] = &["api", "v1", "action-settings"];
 
 #[derive(Deserialize)]
 struct Checked {
     data: Value,
     changed: bool,
+    #[serde(default)]
+    quotas: Vec<QuotaDemand>,
 }
 
 pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
     let body = without(&resource.definition, "name");
     let checked = api.send(Call::post(&["api", "v1", "actions", &resource.name, "check"], &body)?).await?;
-    let Checked { data, changed } = crate::terminal::response::read(&checked)?;
+    let Checked { data, changed, quotas } = crate::terminal::response::read(&checked)?;
     if is_approved_contract_call(&data) && allows_inline_contract_calls(api, file).await? {
         return Err(Failure::usage("inline contract calls would bypass this approval")
             .next(format!("add `settings: {{{INLINE_CONTRACT_CALLS}: false}}` to the file")));
+    }
+    #[cfg(feature = "approvals")]
+    if let Some(workflow) = data["approval"]["workflow"].as_str() {
+        super::workflows::check_callable(api, workflow, file).await?;
     }
     let comparable = |action: &Value| without(action, "definition_hash");
     let stored = api.find(Kind::Action, &resource.name).await?;
@@ -39,7 +44,7 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
     if is_redefined {
         plan.warnings.push("this change cancels the action's unsent calls".to_owned());
     }
-    Ok(plan)
+    Ok(Plan { quotas, ..plan })
 }
 
 pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
@@ -55,7 +60,14 @@ pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resourc
             }
         }
     }
-    let stored = api.data(Call::get(SETTINGS)).await?;
+    let stored: Value = api.data(Call::get(SETTINGS)).await?;
+    if stored[INLINE_CONTRACT_CALLS] != desired[INLINE_CONTRACT_CALLS] {
+        match desired[INLINE_CONTRACT_CALLS] == true {
+            // The node would object to approvals that the file removes first.
+            true => api.require_admin().await?,
+            false => api.check_settings(desired).await?,
+        }
+    }
     Ok(Plan::new(
         Some(stored),
         desired.clone(),

@@ -1,13 +1,14 @@
 //! Plans and deploys agents.
 //!
-//! The node checks the manifest and the signature. A new version is compiled in this process with the node's own sandbox.
+//! The node validates a new version and starts it with a copy of the agent's state. If it cannot, the module is compiled in this
+//! process with the node's own sandbox.
 
 use std::path::PathBuf;
 use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_agents::responses::{AgentDetails, Deployment, DeploymentState};
+use bowline_agents::responses::{AgentDetails, Deployment, DeploymentCheck, DeploymentState};
 use bowline_agents::{AgentName, Manifest, Workbench};
 use bowline_client::{Call, answers};
 use bowline_ves::Hash;
@@ -17,9 +18,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::Plan;
 use super::api::{Api, next_poll};
-use super::file::{Resource, read_module};
+use super::file::{Kind, Resource, read_module};
 use crate::terminal::exit::Failure;
 use crate::terminal::response;
+
+/// Each attempt waits for the compilation until the node's time limit for a request.
+const DRY_RUNS_MAX: usize = 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,8 +35,17 @@ struct Definition {
     signature: Option<String>,
 }
 
-pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
     let Definition { name, module, manifest, signature } = resource.parse()?;
+    for other in file.iter().filter(|other| other.kind == Kind::Agent) {
+        let number = other.name.strip_prefix(&format!("{name}-")).filter(|number| !number.starts_with('0'));
+        if number
+            .and_then(|number| number.parse::<u32>().ok())
+            .is_some_and(|number| (2..=manifest.scaling.instances).contains(&number))
+        {
+            return Err(Failure::usage(format!("scaling.instances: another agent is named {}", other.name)));
+        }
+    }
     let code = read_module(&module)?;
     let hash = Hash::new(Sha256::digest(&code).into());
     let desired = json!({ "module": hash.to_string(), "manifest": manifest.masked() });
@@ -50,17 +63,22 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
             }
         }
     }
-    let mut plan = Plan::new(stored, body, &desired, |_| current);
+    let mut plan = Plan::new(stored, body, &desired, |_| current.clone());
     plan.has_secrets = manifest.masked() != manifest;
     let is_new = plan.stored.is_none();
-    if is_new || !plan.differences.is_empty() || (plan.has_secrets && api.updates_secrets) {
-        match api.text(Call::post(&["api", "v1", "agent-deployments", "check"], &plan.body)?).await {
-            // Earlier releases have no such route.
-            Err(error) if !matches!(error.status(), Some(404 | 405)) => return Err(error.into()),
-            _ => {}
-        }
+    if !plan.is_needed(api.updates_secrets) {
+        return Ok(plan);
     }
-    if is_new || !plan.differences.is_empty() {
+    let DeploymentCheck { started, quotas } = dry_run(api, &plan.body).await?;
+    plan.quotas = quotas;
+    #[cfg(feature = "triggers")]
+    plan.quotas.extend(
+        subscription_quotas(api, &resource.name, [&current["manifest"], &desired["manifest"]]).await?,
+    );
+    if !started {
+        if !is_new {
+            plan.warnings.push("the node did not try this version with the agent's state".to_owned());
+        }
         let check = move || match Workbench::new(name, &code, manifest) {
             Err(error) => Some(error.to_string()),
             // A later version may need the agent's stored keys to start.
@@ -93,4 +111,50 @@ pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
         let call = Call::get(&["api", "v1", "agent-deployments", &id]);
         deployment = response::read(&api.send(call).await?)?;
     }
+}
+
+async fn dry_run(api: &Api, body: &Value) -> Result<DeploymentCheck, Failure> {
+    let call = Call::post(&["api", "v1", "agent-deployments", "check"], body)?;
+    let mut check = DeploymentCheck::default();
+    for _ in 0..DRY_RUNS_MAX {
+        check = match api.send(call.clone()).await {
+            // Earlier releases have no such route.
+            Err(error) if matches!(error.status(), Some(404 | 405)) => break,
+            checked => response::read(&checked?)?,
+        };
+        if check.started {
+            break;
+        }
+    }
+    Ok(check)
+}
+
+/// A manifest's `events` are a trigger, so a change frees the quotas of the current one and needs those of the next.
+#[cfg(feature = "triggers")]
+async fn subscription_quotas(
+    api: &Api,
+    agent: &str,
+    manifests: [&Value; 2],
+) -> Result<Vec<super::QuotaDemand>, Failure> {
+    use super::api::{items, text};
+
+    let [current, next] = manifests.map(|manifest| {
+        let patterns: Vec<_> = items(&manifest["events"]).iter().map(text).collect();
+        let trigger =
+            bowline_triggers::subscription_trigger(agent, &patterns, !manifest["signed_by"].is_null());
+        (!patterns.is_empty()).then(|| json!(trigger))
+    });
+    let mut quotas = Vec::new();
+    if current == next {
+        return Ok(quotas);
+    }
+    let path = ["api", "v1", "triggers", "check"];
+    if let Some(trigger) = current {
+        quotas = api.check(&path, &trigger).await?;
+        quotas.iter_mut().for_each(|quota| (quota.required, quota.consumed) = (0, -quota.consumed));
+    }
+    if let Some(trigger) = next {
+        quotas.extend(api.check(&path, &trigger).await?);
+    }
+    Ok(quotas)
 }

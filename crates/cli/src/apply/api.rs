@@ -9,16 +9,19 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bowline_client::{ApiError, Call, Client, answers};
+use bowline_gateway::responses::{QuotaDemand, WriteCheck};
 use bowline_types::TenantId;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::file::Kind;
+use super::file::{INLINE_CONTRACT_CALLS, Kind};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
 use crate::terminal::response::{self, Envelope};
+
+pub(super) const SETTINGS: &[&str] = &["api", "v1", "action-settings"];
 
 /// The longest wait for a rate limit, a deployment or a projection.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -82,6 +85,25 @@ impl Api {
     /// Like [`Self::send`], and reads the response's `data`.
     pub(super) async fn data<T: DeserializeOwned>(&self, call: Call) -> Result<T, ApiError> {
         Ok(response::read::<Envelope<T>>(&self.send(call).await?)?.data)
+    }
+
+    /// Validates a write at a check route, and returns its quotas. An earlier release without the route reports none.
+    pub(super) async fn check(&self, path: &[&str], body: &Value) -> Result<Vec<QuotaDemand>, ApiError> {
+        match self.data::<WriteCheck>(Call::post(path, body)?).await {
+            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(Vec::new()),
+            checked => Ok(checked?.quotas),
+        }
+    }
+
+    /// Fails unless the key has the `admin` permission: a dry run of the current settings requires nothing else.
+    pub(super) async fn require_admin(&self) -> Result<(), ApiError> {
+        let settings = self.data(Call::get(SETTINGS)).await?;
+        self.check_settings(&settings).await
+    }
+
+    pub(super) async fn check_settings(&self, settings: &Value) -> Result<(), ApiError> {
+        let body = json!({ INLINE_CONTRACT_CALLS: settings[INLINE_CONTRACT_CALLS], "dry_run": true });
+        self.send(Call::put(SETTINGS, &body)?).await.map(drop)
     }
 
     /// All items in `member` of a paginated response.

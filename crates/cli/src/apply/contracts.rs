@@ -1,12 +1,12 @@
 //! Plans and deploys contracts with the organization's account.
 //!
-//! The node validates the module, checks who owns the address, and compares the code.
+//! The node validates the module, checks who owns the address, compares the code, and simulates the deployment.
 
 use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_chain::responses::{Change, ContractDeployment};
+use bowline_chain::responses::{Change, ContractDeployment, DeploymentSimulation};
 use bowline_client::Call;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,11 +26,12 @@ struct Definition {
     init: Option<Value>,
 }
 
-pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+pub(super) async fn plan(api: &Api, resource: &Resource, earlier: &[Plan]) -> Result<Plan, Failure> {
     let Definition { name, module, init } = resource.parse()?;
     let code = STANDARD.encode(read_module(&module)?);
     let mut body = json!({ "contract": name, "code": code, "init": init, "dry_run": true });
-    let ContractDeployment { change, code_hash: hash, .. } = api.data(Call::put(PATH, &body)?).await?;
+    let ContractDeployment { change, code_hash: hash, simulation, .. } =
+        api.data(Call::put(PATH, &body)?).await?;
     body["dry_run"] = json!(false);
     // The response does not include the hash of the code that would be replaced.
     let stored = match change {
@@ -38,7 +39,19 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
         Change::Updated => Some(json!({ "module": "previous code" })),
         Change::Unchanged => Some(json!({ "module": hash })),
     };
-    Ok(Plan::new(stored, body, &json!({ "module": hash }), Value::clone))
+    let DeploymentSimulation { failure, called, quotas } = simulation.unwrap_or_default();
+    let mut plan = Plan { quotas, ..Plan::new(stored, body, &json!({ "module": hash }), Value::clone) };
+    // The simulation ran without the contracts that the file deploys first.
+    let is_pending =
+        |name: &&String| earlier.iter().any(|plan| plan.body["contract"] == **name && plan.is_needed(false));
+    match (called.iter().find(is_pending), failure) {
+        (Some(other), _) => plan
+            .warnings
+            .push(format!("`init` was not checked, because it calls {other}, which this file changes")),
+        (None, Some(failure)) => return Err(Failure::usage(format!("its deployment would fail: {failure}"))),
+        (None, None) => {}
+    }
+    Ok(plan)
 }
 
 /// Rejects a function that the module lacks, since a call that fails on the chain cannot be retried.

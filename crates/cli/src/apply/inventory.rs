@@ -150,15 +150,29 @@ impl Orphan {
             kind => Call::delete(&["api", "v1", &kind.collection(), &self.key])
                 .query("force", (kind == Kind::Agent).then_some(true)),
         };
-        api.text(call).await.map(drop).map_err(Failure::from).map_err(|failure| Failure {
-            cause: format!(
-                "cannot delete the {} {}: {}; the file was applied",
-                self.kind.noun(),
-                self.name,
-                failure.cause
-            ),
-            ..failure
-        })
+        api.text(call).await.map(drop).map_err(|error| self.failed(error.into(), "the file was applied"))
+    }
+
+    /// Fails if the key may not delete it.
+    pub(super) async fn check_deletion(&self, api: &Api) -> Result<(), Failure> {
+        if matches!(self.kind, Kind::Endpoint | Kind::Trigger) {
+            // An empty update needs the same permissions. A damaged trigger fails its validation, but can be deleted.
+            return match api
+                .check(&["api", "v1", &self.kind.collection(), &self.key, "check"], &json!({}))
+                .await
+            {
+                Err(error) if error.status() != Some(400) => Err(error.into()),
+                _ => Ok(()),
+            };
+        }
+        Ok(api.require_admin().await?)
+    }
+
+    /// Adds the resource's name, and the state that the node is left in.
+    pub(super) fn failed(&self, failure: Failure, state: &str) -> Failure {
+        let cause =
+            format!("cannot delete the {} {}: {}; {state}", self.kind.noun(), self.name, failure.cause);
+        Failure { cause, ..failure }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Plans and registers payload schemas.
 //!
-//! The API has no dry run for a schema, so the registry's own checks run here.
+//! The registry's own validation also runs here, because earlier releases have no check route.
 
 use bowline_client::{Call, answers};
 use bowline_gateway::responses::SchemaAnswer;
@@ -66,7 +66,7 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
         };
         new.validate(previous.as_ref()).map_err(|error| Failure::usage(error.to_string()))?;
     }
-    Ok(plan)
+    plan.checked(api, &["api", "v1", "schemas", "check"]).await
 }
 
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {

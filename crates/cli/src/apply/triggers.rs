@@ -1,7 +1,8 @@
 //! Plans and writes triggers and endpoints.
 //!
-//! The node validates both with its trigger dry run. An update names the revision that was compared, and keeps the ids of
-//! unchanged conditions and actions, so their state and pending deliveries survive.
+//! The node validates both with its trigger dry run, which every release has, and then checks the write itself. An update names
+//! the revision that was compared, and keeps the ids of unchanged conditions and actions, so their state and pending deliveries
+//! survive.
 
 use bowline_client::Call;
 use bowline_deliveries::mask_secrets;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::Plan;
-use super::api::{Api, items};
+use super::api::{Api, items, text};
 use super::difference::select;
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
@@ -59,11 +60,12 @@ pub(super) async fn plan_endpoint(api: &Api, resource: &Resource) -> Result<Plan
     {
         members.remove("signed_by");
     }
-    Ok(Plan {
+    let plan = Plan {
         has_secrets,
         warnings,
         ..Plan::new(stored, body, &desired, |stored| select(stored, ENDPOINT_MEMBERS))
-    })
+    };
+    checked(api, Kind::Endpoint, plan).await
 }
 
 pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
@@ -94,7 +96,27 @@ pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan,
             }
         }
     }
-    Ok(Plan { has_secrets, warnings, ..Plan::new(stored, body, &desired, without_ids) })
+    checked(
+        api,
+        Kind::Trigger,
+        Plan { has_secrets, warnings, ..Plan::new(stored, body, &desired, without_ids) },
+    )
+    .await
+}
+
+/// Has the node validate the creation or update, if one is needed.
+async fn checked(api: &Api, kind: Kind, mut plan: Plan) -> Result<Plan, Failure> {
+    if plan.is_needed(api.updates_secrets) {
+        let (mut body, collection) = (plan.body.clone(), kind.collection());
+        resolve_endpoints(api, &mut body).await?;
+        plan.quotas = match &plan.stored {
+            Some(stored) => {
+                api.check(&["api", "v1", &collection, &text(&stored["id"]), "check"], &body).await?
+            }
+            None => api.check(&["api", "v1", &collection, "check"], &body).await?,
+        };
+    }
+    Ok(plan)
 }
 
 /// Only a file that sets `enabled` changes it.

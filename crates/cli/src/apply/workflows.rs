@@ -10,8 +10,9 @@ use bowline_client::Call;
 use serde_json::{Value, json};
 
 use super::Plan;
-use super::api::{Api, next_poll};
+use super::api::{Api, next_poll, text};
 use super::file::{Kind, Resource};
+use super::inventory::Orphan;
 use crate::terminal::exit::Failure;
 use crate::terminal::response;
 
@@ -19,15 +20,14 @@ use crate::terminal::response;
 const METADATA: [&str; 8] =
     ["id", "version", "status", "hash", "inferredOutcomes", "warnings", "publishedBy", "publishedAt"];
 
-pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
+pub(super) async fn plan(
+    api: &Api,
+    resource: &Resource,
+    file: &[Resource],
+    pruned: &[&Orphan],
+) -> Result<Plan, Failure> {
     let definition: Definition = resource.parse()?;
-    let checked = api
-        .data::<Verdict>(Call::post(&["approvals", "api", "v1", "workflows", "check"], &resource.definition)?)
-        .await;
-    let verdict = checked.map_err(|error| match error.status() {
-        Some(404) => Failure::no("the node does not serve approvals").next("set `approvals.enabled: true`"),
-        _ => error.into(),
-    })?;
+    let verdict = validate(api, &resource.definition).await?;
     if !verdict.is_valid {
         let problems: Vec<_> = verdict.problems.iter().map(finding).collect();
         return Err(Failure::usage(problems.join("; ")));
@@ -36,11 +36,32 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
     let warnings = verdict.warnings.iter().filter(|warning| warning.path != "name");
     let stored = api.find(Kind::Workflow, &resource.name).await?;
     let plan = Plan::new(stored, resource.definition.clone(), &comparable(definition), |stored| {
-        let mut members = stored.as_object().cloned().unwrap_or_default();
-        members.retain(|name, _| !METADATA.contains(&name.as_str()));
-        serde_json::from_value(Value::Object(members.clone())).map_or(Value::Object(members), comparable)
+        let template = template_of(stored);
+        serde_json::from_value(template.clone()).map_or(template, comparable)
     });
-    Ok(Plan { warnings: warnings.map(finding).collect(), ..plan })
+    if let (Some(problem), Some(stored)) = (&verdict.call_problem, &plan.stored)
+        && !plan.differences.is_empty()
+        && let Some(action) = outside_action(api, stored, file, pruned).await?
+    {
+        return Err(Failure::usage(format!("the action {action} could no longer use it: {problem}")));
+    }
+    let plan = Plan { warnings: warnings.map(finding).collect(), ..plan };
+    plan.checked(api, &["approvals", "api", "v1", "workflows", "check-publication"]).await
+}
+
+/// Fails if a named action cannot use the workflow with this name or ID, as the file would leave it.
+#[cfg(feature = "triggers")]
+pub(super) async fn check_callable(api: &Api, workflow: &str, file: &[Resource]) -> Result<(), Failure> {
+    let stored = api.find(Kind::Workflow, workflow).await?;
+    let name = stored.as_ref().and_then(|stored| stored["name"].as_str()).unwrap_or(workflow);
+    let declared = file.iter().find(|declared| declared.is(Kind::Workflow, name));
+    let template =
+        declared.map(|declared| declared.definition.clone()).or_else(|| stored.as_ref().map(template_of));
+    let Some(template) = template else { return Ok(()) };
+    match validate(api, &template).await?.call_problem {
+        Some(problem) => Err(Failure::usage(format!("it cannot use the workflow {name}: {problem}"))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
@@ -63,6 +84,42 @@ pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
         }
         next_poll(started, "the published workflow to be listed").await?;
     }
+}
+
+async fn validate(api: &Api, template: &Value) -> Result<Verdict, Failure> {
+    let checked =
+        api.data::<Verdict>(Call::post(&["approvals", "api", "v1", "workflows", "check"], template)?).await;
+    checked.map_err(|error| match error.status() {
+        Some(404) => Failure::no("the node does not serve approvals").next("set `approvals.enabled: true`"),
+        _ => error.into(),
+    })
+}
+
+/// A stored action that uses the workflow, and that the file neither redefines nor prunes.
+async fn outside_action(
+    api: &Api,
+    workflow: &Value,
+    file: &[Resource],
+    pruned: &[&Orphan],
+) -> Result<Option<String>, Failure> {
+    let actions: Vec<Value> = match api.data(Call::get(&["api", "v1", "actions"])).await {
+        // The node was built without named actions.
+        Err(error) if matches!(error.status(), Some(404 | 501)) => return Ok(None),
+        actions => actions?,
+    };
+    let is_meant =
+        |name: &str| workflow["id"] == name || Kind::Workflow.is_same_name(&text(&workflow["name"]), name);
+    let users = actions.iter().filter(|action| action["approval"]["workflow"].as_str().is_some_and(is_meant));
+    Ok(users.map(|action| text(&action["name"])).find(|name| {
+        !file.iter().any(|declared| declared.is(Kind::Action, name))
+            && !pruned.iter().any(|orphan| orphan.kind == Kind::Action && orphan.name == *name)
+    }))
+}
+
+fn template_of(published: &Value) -> Value {
+    let mut members = published.as_object().cloned().unwrap_or_default();
+    members.retain(|name, _| !METADATA.contains(&name.as_str()));
+    Value::Object(members)
 }
 
 fn finding(problem: &Problem) -> String {

@@ -73,7 +73,7 @@ pub(crate) fn assert_gated(response: &Answer, node: &str) {
     assert_eq!(response.body()["error"]["details"]["reason"], "upgrade_incomplete");
 }
 
-async fn old_node(site: &TestSite, name: &str) -> PgConnection {
+pub(crate) async fn old_node(site: &TestSite, name: &str) -> PgConnection {
     let url = format!("{}&application_name={name}", site.database_url().unwrap());
     let mut session = PgConnection::connect(&url).await.unwrap();
     session.execute(r#"LISTEN "bowline_tail";LISTEN "bowline_changes";"#).await.unwrap();

@@ -184,6 +184,7 @@ mod action_clients;
 mod agents_page;
 mod agents_tools;
 mod apply_actions;
+mod apply_dry_run;
 mod archive;
 mod cluster_faults;
 mod cluster_formation;

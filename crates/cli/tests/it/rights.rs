@@ -209,7 +209,7 @@ impl Tenant {
             ("PUT", "/api/v1/ves/cursors/{agent_id}") => {
                 json!({"tenantId": tenant_id, "storeId": store_id, "sequenceNumber": 1})
             }
-            ("POST", "/api/v1/schemas") => {
+            ("POST", "/api/v1/schemas" | "/api/v1/schemas/check") => {
                 json!({"tenantId": tenant_id, "eventType": "order.sent", "schemaJson": {"type": "object"}})
             }
             ("POST", "/api/v1/schemas/validate") => {
@@ -224,7 +224,9 @@ impl Tenant {
             ("POST", "/api/v1/consumers/{name}/nack") => {
                 json!({"token": "00000000-0000-0000-0000-000000000001"})
             }
-            ("PUT", "/api/v1/inbound-sources/{name}") => json!({"format": "github", "secret": JWT_SECRET}),
+            ("PUT", "/api/v1/inbound-sources/{name}") | (_, "/api/v1/inbound-sources/{name}/check") => {
+                json!({"format": "github", "secret": JWT_SECRET})
+            }
             ("PUT", "/api/v1/actions/{name}") | (_, "/api/v1/actions/{name}/check") => json!({
                 "action_type": "append_event", "config": {"event_type": "e", "entity_type": "t", "entity_id": "1"}, "callers": ["client:*"]}),
             (_, "/api/v1/actions/{name}/calls") => json!({"arguments": {}, "idempotency_key": "k"}),
@@ -239,8 +241,8 @@ impl Tenant {
                 json!({"entity_type": "order", "entity_id": "held", "reason": "a test"})
             }
             ("POST", "/sso-session") => json!({"code": "unknown"}),
-            ("POST", "/api/v1/triggers") => trigger(),
-            ("POST", "/api/v1/endpoints") => endpoint(),
+            ("POST", "/api/v1/triggers" | "/api/v1/triggers/check") => trigger(),
+            ("POST", "/api/v1/endpoints" | "/api/v1/endpoints/check") => endpoint(),
             ("POST", "/api/v1/endpoints/{id}/replay") => json!({"since": "2026-01-01T00:00:00Z"}),
             ("POST", "/api/v1/triggers/{id}/conditions")
             | ("PUT", "/api/v1/triggers/{id}/conditions/{condition_id}") => {

@@ -115,6 +115,7 @@ fn line() -> Routes<Api> {
         .with(routes!(schemas::get, schemas::delete))
         .with(routes!(schemas::set_status))
         .with(routes!(schemas::validate))
+        .with(routes!(schemas::check))
         .with(routes!(schemas::versions))
         .with(routes!(schemas::latest))
         .with(routes!(detailed::detailed))

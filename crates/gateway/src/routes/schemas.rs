@@ -5,7 +5,10 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use bowline_http::{Access, AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal, Reader, Work};
+use bowline_http::{
+    Access, AnswerRoom, ApiError, Data, JsonBody, Params, PathParams, Principal, QuotaDemand, Reader, Work,
+    WriteCheck, check_features, data,
+};
 use bowline_schemas::{NewSchema, RegisterError, Registered, Verdict};
 use bowline_store::{Permission, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaStatus};
 use bowline_types::{Code, SchemaId, TenantId};
@@ -118,23 +121,8 @@ pub(super) async fn register(
     principal: Principal,
     JsonBody(request): JsonBody<RegisterSchemaRequest>,
 ) -> Result<Json<SchemaAnswer>, ApiError> {
-    let tenant_id = tenant(request.tenant_id, &principal, Permission::Admin)?;
-    let compatibility = request.compatibility.as_deref().map(|word| {
-        SchemaCompatibility::parse(word).ok_or_else(|| {
-            ApiError::field(
-                "compatibility",
-                format!("unknown compatibility `{word}`; expected backward, forward, full or none"),
-            )
-        })
-    });
-    let new = NewSchema {
-        tenant_id,
-        event_type: request.event_type,
-        schema_json: request.schema_json.get().to_owned(),
-        compatibility: compatibility.transpose()?,
-        description: request.description,
-        created_by: principal.agent_id.map(|agent_id| agent_id.to_string()),
-    };
+    let new = new_schema(request, &principal)?;
+    let tenant_id = new.tenant_id;
     let turn = access.turn(Work::Computes, principal.tenant_id).await?;
     let work = async move {
         let registered = api.schemas.register(new).await.map_err(refused)?;
@@ -146,6 +134,57 @@ pub(super) async fn register(
         answer(record).map(Json)
     };
     turn.spend(work).await?
+}
+
+/// Validate a registration without storing the schema.
+#[utoipa::path(post, path = "/api/v1/schemas/check", operation_id = "check_schema", tag = "schemas", request_body = RegisterSchemaRequest, responses(
+    (status = 200, description = "The schema can be registered if it fits the quotas", body = Data<WriteCheck>),
+    (status = 400, description = "`SCHEMA_VALIDATION_FAILED`: the schema is invalid, or incompatible with the previous version"),
+    (status = 413, description = "`PAYLOAD_TOO_LARGE`")))]
+pub(super) async fn check(
+    State(api): State<Api>,
+    access: Access,
+    principal: Principal,
+    JsonBody(request): JsonBody<RegisterSchemaRequest>,
+) -> Result<Json<Data<WriteCheck>>, ApiError> {
+    let new = new_schema(request, &principal)?;
+    let turn = access.turn(Work::Computes, principal.tenant_id).await?;
+    let work = async move {
+        let Some(features) = api.schemas.check_registration(&new).await.map_err(refused)? else {
+            return Ok(WriteCheck::default());
+        };
+        check_features(&api.line.store.engine(), &features).await?;
+        let ((count, bytes), config) = (api.schemas.usage(new.tenant_id).await?, api.schemas.config());
+        let quotas = vec![
+            QuotaDemand::new("schemas.schemas_per_tenant_max", config.schemas_per_tenant_max as u64, count)
+                .adding(1),
+            QuotaDemand::new("schemas.tenant_bytes_max", config.tenant_bytes_max, bytes)
+                .adding(new.schema_json.len() as u64),
+        ];
+        Ok::<_, ApiError>(WriteCheck { quotas })
+    };
+    turn.spend(work).await?.map(data)
+}
+
+/// Authorizes a registration.
+fn new_schema(request: RegisterSchemaRequest, principal: &Principal) -> Result<NewSchema, ApiError> {
+    let tenant_id = tenant(request.tenant_id, principal, Permission::Admin)?;
+    let compatibility = request.compatibility.as_deref().map(|word| {
+        SchemaCompatibility::parse(word).ok_or_else(|| {
+            ApiError::field(
+                "compatibility",
+                format!("unknown compatibility `{word}`; expected backward, forward, full or none"),
+            )
+        })
+    });
+    Ok(NewSchema {
+        tenant_id,
+        event_type: request.event_type,
+        schema_json: request.schema_json.get().to_owned(),
+        compatibility: compatibility.transpose()?,
+        description: request.description,
+        created_by: principal.agent_id.map(|agent_id| agent_id.to_string()),
+    })
 }
 
 fn refused(error: RegisterError) -> ApiError {

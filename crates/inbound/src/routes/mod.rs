@@ -22,5 +22,6 @@ pub(crate) fn routes() -> Routes<InboundRoutes> {
     Routes::default()
         .with(routes!(sources::list))
         .with(routes!(sources::put, sources::delete))
+        .with(routes!(sources::check))
         .with(routes!(events::receive))
 }

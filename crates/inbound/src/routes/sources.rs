@@ -5,8 +5,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{Action, ApiError, Data, JsonBody, List, Member, PathParams, data};
+use bowline_http::{
+    Action, ApiError, Data, JsonBody, List, Member, PathParams, QuotaDemand, WriteCheck, check_features, data,
+};
 use bowline_store::Permission;
+use bowline_store::features::Feature;
 use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -91,18 +94,7 @@ pub(super) async fn put(
     JsonBody(request): JsonBody<InboundSourceRequest>,
 ) -> Result<Json<Data<InboundSource>>, ApiError> {
     let tenant_id = member.one(Permission::Admin)?;
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(ApiError::field(
-            "name",
-            format!("must have 1 to {NAME_BYTES_MAX} letters, digits, `_` or `-`"),
-        ));
-    }
-    let format = Format::parse(&request.format).ok_or_else(|| {
-        ApiError::field("format", format!("must be one of {}", Format::ALL.map(Format::as_str).join(", ")))
-    })?;
-    let shared_key =
-        format.key(request.secret.reveal()).map_err(|problem| ApiError::field("secret", problem))?;
+    let shared_key = validate(&name, &request)?;
     let (engine, agent_id) = (state.line.store.engine(), agent_id(tenant_id, &name));
     let sealed_key = state
         .key
@@ -121,6 +113,31 @@ pub(super) async fn put(
     let action = Action { tenant_id, name: "inbound_source.set", subject: source.name.clone() };
     member.principal.record(state.line.store.as_ref(), state.line.clock.now(), action).await;
     Ok(data(source.into()))
+}
+
+/// Validate an inbound source without storing it.
+#[utoipa::path(post, path = "/api/v1/inbound-sources/{name}/check", operation_id = "check_inbound_source", tag = "inbound",
+    params(("name" = String, Path, description = "The source"),
+        ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
+    request_body = InboundSourceRequest,
+    responses((status = 200, description = "The source can be stored if it fits the quotas", body = Data<WriteCheck>)))]
+pub(super) async fn check(
+    State(state): State<InboundRoutes>,
+    member: Member,
+    PathParams(name): PathParams<String>,
+    JsonBody(request): JsonBody<InboundSourceRequest>,
+) -> Result<Json<Data<WriteCheck>>, ApiError> {
+    let (tenant_id, engine) = (member.one(Permission::Admin)?, state.line.store.engine());
+    validate(&name, &request)?;
+    check_features(&engine, &[Feature::INBOUND_SOURCES]).await?;
+    let sources = tables::list(&engine, tenant_id, None).await?;
+    let is_new = sources.iter().all(|source| source.name != name);
+    let count = QuotaDemand::new(
+        "inbound sources per organization",
+        SOURCES_MAX.unsigned_abs(),
+        sources.len() as u64,
+    );
+    Ok(data(WriteCheck { quotas: vec![count.adding(is_new.into())] }))
 }
 
 /// Delete an inbound source. Its events remain.
@@ -143,4 +160,20 @@ pub(super) async fn delete(
     let action = Action { tenant_id, name: "inbound_source.deleted", subject: name };
     member.principal.record(state.line.store.as_ref(), state.line.clock.now(), action).await;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns the key that is shared with the sender.
+fn validate(name: &str, request: &InboundSourceRequest) -> Result<Vec<u8>, ApiError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(ApiError::field(
+            "name",
+            format!("must have 1 to {NAME_BYTES_MAX} letters, digits, `_` or `-`"),
+        ));
+    }
+    let format = Format::parse(&request.format).ok_or_else(|| {
+        ApiError::field("format", format!("must be one of {}", Format::ALL.map(Format::as_str).join(", ")))
+    })?;
+
+    format.key(request.secret.reveal()).map_err(|problem| ApiError::field("secret", problem))
 }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use bowline_deliveries::tables::{ActionRecord, BreakerKey, BreakerRecord};
 use bowline_deliveries::{ActionRules, SecretRotation, new_signing_secret};
+use bowline_http::WriteCheck;
 use bowline_types::{TenantId, Timestamp};
 use serde_json::json;
 use uuid::Uuid;
@@ -42,26 +43,10 @@ impl Handle {
     pub async fn create_endpoint(
         &self,
         tenant_id: TenantId,
-        mut input: EndpointInput,
+        input: EndpointInput,
     ) -> Result<EndpointWithSecret, TriggerError> {
-        let secret = match input.config.contains_key(SECRETS) {
-            true => None,
-            false => Some(new_secret()?),
-        };
-        if let Some(secret) = &secret {
-            input.config.insert(SECRETS.to_owned(), json!([secret]));
-        }
-        let now = self.now();
-        let mut nothing = compose::blank(tenant_id, now);
-        // The action that the first settings replace, so that it has this id.
-        nothing.actions.push(ActionRecord {
-            action_id: nothing.trigger_id,
-            action_type: WEBHOOK.to_owned(),
-            priority: 0,
-            config: "{}".to_owned(),
-            sealed: None,
-        });
-        let record = self.put(next(nothing, input, self.actions(), now)?, None).await?;
+        let (record, secret) = self.new_endpoint(tenant_id, input)?;
+        let record = self.put(record, None).await?;
         Ok(EndpointWithSecret { endpoint: self.shown(&record).await?, secret })
     }
 
@@ -198,6 +183,51 @@ impl Handle {
         let action = record.actions.iter().find(|action| action.action_id == action_id);
         let action = action.ok_or(TriggerError::Absent(Missing::Action))?;
         Ok(endpoint_of(action).map_or((trigger_id, action_id), |endpoint| (endpoint, endpoint)))
+    }
+
+    pub(crate) async fn check_create_endpoint(
+        &self,
+        tenant_id: TenantId,
+        input: EndpointInput,
+    ) -> Result<WriteCheck, TriggerError> {
+        self.check_put(None, &self.new_endpoint(tenant_id, input)?.0).await
+    }
+
+    pub(crate) async fn check_change_endpoint(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+        changes: EndpointChanges,
+    ) -> Result<WriteCheck, TriggerError> {
+        let before = self.endpoint_record(tenant_id, id).await?;
+        let input = EndpointInput::of(&before, self.actions()).changed(changes);
+        self.check_put(Some(&before), &next(before.clone(), input, self.actions(), self.now())?).await
+    }
+
+    /// The record of a new endpoint, and its signing secret if one was generated.
+    fn new_endpoint(
+        &self,
+        tenant_id: TenantId,
+        mut input: EndpointInput,
+    ) -> Result<(TriggerRecord, Option<String>), TriggerError> {
+        let secret = match input.config.contains_key(SECRETS) {
+            true => None,
+            false => Some(new_secret()?),
+        };
+        if let Some(secret) = &secret {
+            input.config.insert(SECRETS.to_owned(), json!([secret]));
+        }
+        let now = self.now();
+        let mut nothing = compose::blank(tenant_id, now);
+        // The action that the first settings replace, so that it has this id.
+        nothing.actions.push(ActionRecord {
+            action_id: nothing.trigger_id,
+            action_type: WEBHOOK.to_owned(),
+            priority: 0,
+            config: "{}".to_owned(),
+            sealed: None,
+        });
+        Ok((next(nothing, input, self.actions(), now)?, secret))
     }
 
     async fn endpoint_record(&self, tenant_id: TenantId, id: Uuid) -> Result<TriggerRecord, TriggerError> {

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use bowline_http::QuotaDemand;
 use bowline_store::{Diagnostics, StoreError};
 use bowline_types::{TenantId, Timestamp, share_max};
 use tokio::sync::Mutex;
@@ -64,6 +65,33 @@ impl Room {
             None => Ok(()),
             Some(max) => Err(TriggerError::TooLarge { max }),
         }
+    }
+
+    /// The limits that [`Self::admit`] enforces, as quotas.
+    pub(super) async fn demands(
+        &self,
+        store: &dyn Diagnostics,
+        trigger: &TriggerRecord,
+        bytes: u64,
+        now: Timestamp,
+    ) -> Result<[QuotaDemand; 2], StoreError> {
+        let mut taken = self.taken.lock().await;
+        taken.refresh(store, now).await?;
+        let before = taken.triggers.get(&trigger.trigger_id).map_or(0, |(_, bytes)| *bytes);
+        let after = if trigger.enabled || trigger.is_endpoint() { bytes } else { 0 };
+        let required = if trigger.enabled { after.saturating_sub(before) } else { 0 };
+        let held = taken.tenants.get(&trigger.tenant_id).copied().unwrap_or(0);
+        // A share is a multiple of the free memory, so each byte written both uses the share and shrinks it.
+        let share_of = |free| share_max(u64::MAX, free);
+        let share = share_of(self.bytes_max.saturating_sub(taken.bytes));
+        Ok([
+            QuotaDemand::new("triggers.bytes_max", self.bytes_max, taken.bytes)
+                .replacing(before, after)
+                .requiring(required),
+            QuotaDemand::new("the organization's share of triggers.bytes_max", share, held)
+                .replacing(before + share_of(before), after + share_of(after))
+                .requiring(required),
+        ])
     }
 }
 

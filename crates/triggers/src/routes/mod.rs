@@ -5,6 +5,7 @@
 
 mod anchored;
 pub(crate) mod breaker;
+mod checks;
 pub(crate) mod deliveries;
 mod delivery_control;
 pub(crate) mod delivery_request;
@@ -119,6 +120,10 @@ pub fn routes() -> Routes<TriggerRoutes> {
         .with(routes!(parts::update_condition, parts::delete_condition))
         .with(routes!(parts::add_action, parts::actions))
         .with(routes!(parts::update_action, parts::delete_action))
+        .with(routes!(checks::trigger))
+        .with(routes!(checks::trigger_update))
+        .with(routes!(checks::endpoint))
+        .with(routes!(checks::endpoint_update))
         .with(routes!(trials::test))
         .with(routes!(trials::dry_run))
         .with(routes!(trials::dry_run_given))

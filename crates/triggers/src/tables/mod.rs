@@ -33,7 +33,7 @@ pub use self::records::{
     ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, Retraction, StateKey, TriggerChange,
     TriggerFilter, TriggerRecord, TriggerRoom,
 };
-pub(crate) use self::sizes::{TriggerSize, changed_sizes};
+pub(crate) use self::sizes::{TriggerSize, changed_sizes, tenant_usage};
 pub use self::watches::{Follow, Watch, Watching};
 
 /// The follower whose cursors have the last matched event of each stream.

@@ -35,3 +35,27 @@ pub(crate) async fn changed_sizes(
             .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
     }
 }
+
+/// What counts towards an organization's quotas, including endpoints and disabled triggers.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TenantUsage {
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+    /// The part of `bytes` that belongs to the given trigger.
+    pub(crate) trigger_bytes: u64,
+}
+
+pub(crate) async fn tenant_usage(
+    store: &dyn Diagnostics,
+    tenant_id: TenantId,
+    trigger_id: Uuid,
+) -> Result<TenantUsage, StoreError> {
+    match store.reader().await? {
+        Reader::Sqlite(file) => {
+            file.run(move |connection| Ok(sqlite::sizes::usage(connection, tenant_id, trigger_id)?)).await
+        }
+        Reader::Postgres(mut connection) => postgres::sizes::usage(&mut connection, tenant_id, trigger_id)
+            .await
+            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
+    }
+}

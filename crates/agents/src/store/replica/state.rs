@@ -71,6 +71,7 @@ pub(crate) struct ReplicaView {
     /// The nodes that accept further agents.
     pub(crate) eligible: BTreeSet<String>,
     pub(crate) parked: u64,
+    pub(crate) limits: Limits,
     pub(crate) modules: BTreeSet<Hash>,
     pub(crate) secret_fingerprint: Option<String>,
     pub(crate) notice_cursor: u64,
@@ -172,6 +173,7 @@ impl ReplicaState {
     pub(super) fn view(&self, node: &str) -> ReplicaView {
         let Self { summary, directory, .. } = self;
         ReplicaView {
+            limits: summary.limits,
             agents_by_node: summary
                 .hosts
                 .iter()

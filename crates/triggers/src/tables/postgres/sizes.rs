@@ -4,8 +4,9 @@ use bowline_store::tables::postgres::{signed, unsigned};
 use bowline_types::TenantId;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
+use uuid::Uuid;
 
-use crate::tables::sizes::TriggerSize;
+use crate::tables::sizes::{TenantUsage, TriggerSize};
 
 pub(in crate::tables) async fn changed(
     connection: &mut PgConnection,
@@ -29,4 +30,25 @@ pub(in crate::tables) async fn changed(
         })
     };
     rows.iter().map(size).collect()
+}
+
+pub(in crate::tables) async fn usage(
+    connection: &mut PgConnection,
+    tenant_id: TenantId,
+    trigger_id: Uuid,
+) -> sqlx::Result<TenantUsage> {
+    let row = sqlx::query(
+        "SELECT count(*) AS count, coalesce(sum(bytes), 0)::bigint AS bytes,
+             coalesce(sum(bytes) FILTER (WHERE trigger_id = $2), 0)::bigint AS trigger_bytes
+         FROM triggers WHERE tenant_id = $1 AND deleted_at IS NULL",
+    )
+    .bind(tenant_id.uuid())
+    .bind(trigger_id)
+    .fetch_one(connection)
+    .await?;
+    Ok(TenantUsage {
+        count: unsigned(&row, "count")?,
+        bytes: unsigned(&row, "bytes")?,
+        trigger_bytes: unsigned(&row, "trigger_bytes")?,
+    })
 }

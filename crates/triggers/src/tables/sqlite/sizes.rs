@@ -5,7 +5,7 @@ use bowline_types::TenantId;
 use rusqlite::Connection;
 use uuid::Uuid;
 
-use crate::tables::sizes::TriggerSize;
+use crate::tables::sizes::{TenantUsage, TriggerSize};
 
 pub(in crate::tables) fn changed(
     connection: &Connection,
@@ -25,4 +25,22 @@ pub(in crate::tables) fn changed(
         })
     })?;
     sizes.collect()
+}
+
+pub(in crate::tables) fn usage(
+    connection: &Connection,
+    tenant_id: TenantId,
+    trigger_id: Uuid,
+) -> rusqlite::Result<TenantUsage> {
+    let mut statement = connection.prepare_cached(
+        "SELECT count(*), coalesce(sum(bytes), 0), coalesce(sum(bytes) FILTER (WHERE trigger_id = ?2), 0)
+         FROM triggers WHERE tenant_id = ?1 AND deleted_at IS NULL",
+    )?;
+    statement.query_row((tenant_id.as_bytes(), trigger_id.as_bytes()), |row| {
+        Ok(TenantUsage {
+            count: unsigned(row, 0)?,
+            bytes: unsigned(row, 1)?,
+            trigger_bytes: unsigned(row, 2)?,
+        })
+    })
 }

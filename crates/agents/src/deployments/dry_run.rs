@@ -1,0 +1,108 @@
+//! Tries a deployment without storing a version or replacing an instance.
+//!
+//! The module starts with copies of each instance's keys and state, and its effects are dropped. A compilation that outlasts the
+//! request continues, so a repeated request finds the module in the cache.
+
+use std::sync::Arc;
+
+use bowline_http::{QuotaDemand, check_features};
+use bowline_runtime::compute;
+use bowline_types::{AgentId, TenantId};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use utoipa::ToSchema;
+
+use super::rollout::group;
+use super::{DeployRequest, Deployments, check, features};
+use crate::host::{Agent, Host, HostError, Revision, instances};
+use crate::model::deployment::Strategy;
+use crate::sandbox::{Identity, raise_default_limits};
+
+/// A deployment in which no problem was found.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[schema(as = AgentDeploymentCheck)]
+pub struct DeploymentCheck {
+    /// Whether the module was started. If not, it is still compiling or the agent's node did not respond; repeat the request.
+    pub started: bool,
+    /// The quotas that its instances must fit.
+    pub quotas: Vec<QuotaDemand>,
+}
+
+impl Deployments {
+    /// Fails with the error that the deployment would have. It MUST run on the node that would execute the deployment.
+    pub(crate) async fn dry_run(&self, mut request: DeployRequest) -> Result<DeploymentCheck, HostError> {
+        let (host, tools, tenant_id) = (&self.0.host, &self.0.tools, request.tenant_id);
+        if check::request(host, tools, &request)?.is_none() {
+            raise_default_limits(&request.code, &mut request.manifest.resources);
+        }
+        self.registry().check_idle(tenant_id, &request.name)?;
+        let present = host.agents().find(tenant_id, request.name.as_str());
+        if let Some(agent) = &present {
+            check::first(host, agent)?;
+        }
+        let id = present.as_ref().map_or_else(AgentId::random, |agent| agent.id());
+        let (previous, count) =
+            (present.as_ref().map(|agent| agent.manifest()), request.manifest.scaling.instances);
+        instances::check_names(host.agents(), tenant_id, (id, &request.name), count)
+            .and_then(|()| tools.secrets().seal(tenant_id, &mut request.manifest, previous.as_deref()))
+            .map_err(|problem| HostError::Manifest(vec![problem]))?;
+        host.store().check_capacity()?;
+        check_features(&host.line().store.engine(), &features::shared(&request.manifest)).await?;
+        let running = present.map(|agent| group(host, &agent)).unwrap_or_default();
+        let quotas = quotas(host, tenant_id, [running.len() as u64, count.into()]);
+        let started = match timeout(request.time_max, Box::pin(self.try_start(request, id, &running))).await {
+            Err(_) | Ok(Err(HostError::Busy)) => false,
+            Ok(result) => result.map(|()| true)?,
+        };
+        Ok(DeploymentCheck { started, quotas })
+    }
+
+    async fn try_start(
+        &self,
+        request: DeployRequest,
+        id: AgentId,
+        running: &[Arc<Agent>],
+    ) -> Result<(), HostError> {
+        let DeployRequest { tenant_id, name, code, manifest, request_ended, time_max, .. } = request;
+        let (host, manifest) = (&self.0.host, Arc::new(manifest));
+        let identity = Identity {
+            id,
+            name,
+            tenant_id,
+            manifest: Arc::clone(&manifest),
+            clock: Arc::clone(host.clock()),
+        };
+        let turn = self.0.turns.next(tenant_id, &request_ended, time_max).await.ok_or(HostError::Busy)?;
+        let compiler = host.clone();
+        let module = compute(move || check::start(&compiler, &identity, &code, turn)).await;
+        let module = module.map_err(|error| HostError::Failed(error.to_string()))??;
+        if request.allow_state_loss || matches!(request.strategy, Strategy::Shadow { .. }) {
+            return Ok(());
+        }
+        for surplus in instances::beyond(host.agents(), id, manifest.scaling.instances) {
+            check::removal(host, &surplus, false).await?;
+        }
+        for agent in running {
+            let version = agent.record().versions.iter().map(|kept| kept.version).max().unwrap_or(0) + 1;
+            agent
+                .check_install(Revision { version, module: module.clone(), manifest: Arc::clone(&manifest) })
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// The quotas for a change in the number of an agent's instances.
+fn quotas(host: &Host, tenant_id: TenantId, [before, after]: [u64; 2]) -> Vec<QuotaDemand> {
+    if !host.store().is_replicated() {
+        return vec![host.agents().quota(tenant_id).replacing(before, after)];
+    }
+    let (view, of_tenant) = (host.store().view(), host.agents().of_tenant(Some(tenant_id)).len() as u64);
+    vec![
+        QuotaDemand::new("agents.per_tenant_max", view.limits.per_tenant_max, of_tenant)
+            .replacing(before, after),
+        // It consumes nothing, because the next agent may be placed on another node.
+        QuotaDemand::new("agents.agents_max", view.limits.agents_max, host.local_agents().len() as u64)
+            .requiring(after.saturating_sub(before)),
+    ]
+}

@@ -1,0 +1,30 @@
+//! Adds up what the writes of a file need of the node's quotas, in the order of writing.
+//!
+//! The node reports every limit. Pruning frees nothing here, because it follows the writes.
+
+use std::collections::BTreeMap;
+
+use bowline_gateway::responses::QuotaDemand;
+
+use crate::terminal::exit::Failure;
+
+/// What the writes so far consume, by quota.
+#[derive(Default)]
+pub(super) struct Quotas(BTreeMap<String, i64>);
+
+impl Quotas {
+    /// Adds the next write, or fails if it does not fit.
+    pub(super) fn admit(&mut self, demands: &[QuotaDemand]) -> Result<(), Failure> {
+        for QuotaDemand { name, available, required, consumed } in demands {
+            let earlier = self.0.entry(name.clone()).or_default();
+            let remaining = available.saturating_sub(*earlier).max(0);
+            if *required > remaining {
+                return Err(Failure::usage(format!(
+                    "it exceeds a limit ({name}): it needs {required}, and the resources before it leave {remaining}"
+                )));
+            }
+            *earlier = earlier.saturating_add(*consumed);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,314 @@
+//! `bowline apply` finds a failing write before the first one.
+//!
+//! Every rejected file also has a valid schema, which would be written first. It must still be missing afterwards.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::agents_node::Team;
+use crate::apply::SECRET;
+use crate::feature_levels::{STATUS, append_action, old_node};
+use crate::node::{ADMIN_KEY, Ended, Node, bowline_in};
+use crate::site::{TestSite, closed_url};
+
+on_both! {
+    apply_dry_run {
+        quotas_are_counted_over_the_file,
+        the_node_validates_definitions_and_permissions,
+        a_named_action_needs_a_usable_workflow,
+    }
+}
+
+mod embedded {
+    tests! { Sqlite:
+        apply_dry_run {
+            the_memory_limits_of_triggers_are_predicted_exactly,
+            contracts_are_simulated,
+            an_upgrade_is_tried_with_the_agents_state,
+        }
+    }
+}
+
+mod external {
+    tests! { Postgres:
+        apply_dry_run {
+            features_are_checked_and_not_recorded,
+        }
+    }
+}
+
+const CRATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+struct Target {
+    site: Arc<TestSite>,
+    node: Node,
+    team: Team,
+    key: String,
+}
+
+impl Target {
+    async fn start(site: Arc<TestSite>, mut settings: Value) -> Self {
+        settings["triggers"]["delivery"]["allow"] = json!(["127.0.0.1"]);
+        settings["approvals"]["enabled"] = json!(true);
+        settings["agents"]["enabled"] = json!(true);
+        let node = site.node(&Uuid::new_v4().to_string()).config(&settings.to_string()).start().await;
+        Self { team: Team::on(&node), site, node, key: ADMIN_KEY.to_owned() }
+    }
+
+    async fn apply(&self, file: &Value, flags: &[&str]) -> Ended {
+        self.site.write("file.json", file.to_string());
+        let environment = [("BOWLINE_URL", self.node.address()), ("BOWLINE_API_KEY", self.key.as_str())];
+        let words =
+            [&["apply", "-f", "file.json", "--organization", self.team.organization()], flags].concat();
+        bowline_in(&self.site.path(""), &environment, &words, "").await
+    }
+
+    /// Both a dry run and a real one fail with all of these words, before the first write.
+    async fn fails(&self, file: &Value, flags: &[&str], words: &[&str]) {
+        for mode in [&["--dry-run"][..], &[]] {
+            let ended = self.apply(file, &[flags, mode].concat()).await;
+            let is_named =
+                words.iter().chain(&["nothing was changed"]).all(|word| ended.stderr.contains(word));
+            assert!(is_named, "{words:?}: {ended:?}");
+        }
+    }
+
+    async fn rejects(&self, mut file: Value, words: &[&str]) {
+        let others = file["schemas"].as_array().cloned().unwrap_or_default();
+        file["schemas"] = std::iter::once(schema("first")).chain(others).collect();
+        self.fails(&file, &[], words).await;
+        let path = format!("/api/v1/schemas?event_type=first&tenant_id={}", self.team.organization());
+        assert_eq!(self.node.api().get(&path).await.json()["count"], 0);
+    }
+}
+
+fn several(count: usize, make: fn(&str) -> Value) -> Vec<Value> {
+    (0..count).map(|number| make(&format!("r{number}"))).collect()
+}
+
+fn with(mut resource: Value, member: &str, value: Value) -> Value {
+    resource[member] = value;
+    resource
+}
+
+fn schema(name: &str) -> Value {
+    json!({ "event_type": name, "schema": { "type": "object" } })
+}
+
+fn trigger(name: &str) -> Value {
+    let condition = json!({ "condition_type": "event_type_equals", "value": "Sold" });
+    json!({ "name": name, "registry": "line", "conditions": [condition], "actions": [append_action()] })
+}
+
+fn endpoint(name: &str) -> Value {
+    json!({ "name": name, "config": { "url": closed_url(), "signing_secrets": [SECRET] } })
+}
+
+fn source(name: &str) -> Value {
+    json!({ "name": name, "format": "github", "secret": SECRET })
+}
+
+fn action(name: &str) -> Value {
+    with(with(append_action(), "name", json!(name)), "callers", json!(["client:*"]))
+}
+
+fn agent(name: &str, module: &str, manifest: &Value) -> Value {
+    json!({ "name": name, "module": format!("{CRATES}/agents/modules/{module}.wasm"), "manifest": manifest })
+}
+
+fn contract(name: &str) -> Value {
+    json!({ "name": format!("acc://{name}.acme"), "module": format!("{CRATES}/chain/contracts/counter.wasm") })
+}
+
+fn workflow([submitter, approver]: [&str; 2]) -> Value {
+    json!({
+        "name": "Review",
+        "states": [
+            { "id": 0, "name": "Draft", "isInitial": true },
+            { "id": 1, "name": "Review" },
+            { "id": 10, "name": "Approved", "isTerminal": true, "outcome": "approved" },
+        ],
+        "transitions": [
+            { "fromState": 0, "toState": 1, "name": "Submit", "requiredRoles": [submitter] },
+            { "fromState": 1, "toState": 10, "name": "Approve", "requiredRoles": [approver] },
+        ],
+    })
+}
+
+pub(crate) async fn quotas_are_counted_over_the_file(site: Arc<TestSite>) {
+    let settings = json!({
+        "triggers": { "per_tenant_max": 2 }, "agents": { "per_tenant_max": 2 },
+        "schemas": { "schemas_per_tenant_max": 3, "schema_bytes_max": 100, "tenant_bytes_max": 110 },
+    });
+    let target = Target::start(site, settings).await;
+    target.apply(&json!({ "schemas": [schema("kept")], "endpoints": [endpoint("kept")] }), &[]).await.must(0);
+    let sized = |bytes| with(schema("large"), "schema", json!({ "title": "x".repeat(bytes) }));
+    let listener = agent("a", "echo", &json!({ "events": ["order.*"] }));
+    let pair = agent("b", "echo", &json!({ "scaling": { "instances": 2 } }));
+    for (file, words) in [
+        (json!({ "schemas": several(2, schema) }), ["schema r1", "schemas.schemas_per_tenant_max"]),
+        (json!({ "schemas": [sized(70)] }), ["schema large", "schemas.tenant_bytes_max"]),
+        (json!({ "schemas": [sized(100)] }), ["schema large", "the maximum is 100"]),
+        (
+            json!({ "endpoints": [endpoint("e")], "triggers": [trigger("t")] }),
+            ["trigger t", "triggers.per_tenant_max"],
+        ),
+        (
+            json!({ "agents": [listener], "triggers": [trigger("t")] }),
+            ["trigger t", "triggers.per_tenant_max"],
+        ),
+        (json!({ "agents": [listener, pair] }), ["agent b", "agents.per_tenant_max"]),
+        (json!({ "inbound_sources": several(101, source) }), ["source r100", "sources per organization"]),
+        (json!({ "actions": several(201, action) }), ["action r200", "actions per organization"]),
+    ] {
+        target.rejects(file, &words).await;
+    }
+    // At the limit, an update fits, and so does a trigger that takes the place of a subscription.
+    target.apply(&json!({ "agents": [listener] }), &[]).await.must(0);
+    let file = json!({
+        "agents": [agent("a", "echo", &json!({}))], "triggers": [trigger("t")],
+        "endpoints": [with(endpoint("kept"), "description", json!("changed"))],
+    });
+    target.apply(&file, &[]).await.must(0);
+}
+
+pub(crate) async fn the_memory_limits_of_triggers_are_predicted_exactly(site: Arc<TestSite>) {
+    let large = |name: &str| {
+        let condition = json!({ "condition_type": "rate_limit", "operator": "gt", "value": 1000, "config": { "time_window": "5m" } });
+        with(trigger(name), "conditions", json!([condition]))
+    };
+    for (limit, bytes_max) in [("triggers.tenant_bytes_max", 8 << 20), ("triggers.bytes_max", 1 << 20)] {
+        let settings = json!({ "triggers": { "tenant_bytes_max": 1 << 20, "bytes_max": bytes_max } });
+        let target = Target::start(Arc::clone(&site), settings).await;
+        let mut triggers = several(100, large);
+        target.rejects(json!({ "triggers": triggers }), &[limit]).await;
+        let error = target.apply(&json!({ "triggers": triggers }), &[]).await.stderr;
+        let rejected = triggers
+            .split_off((1..100).find(|number| error.contains(&format!("trigger r{number}:"))).unwrap());
+        target.apply(&json!({ "triggers": triggers }), &[]).await.must(0);
+        let api = target.team.administrator().await;
+        api.post("/api/v1/triggers", rejected[0].to_string()).await.refused(409, "TOO_MANY_TRIGGERS");
+    }
+}
+
+pub(crate) async fn the_node_validates_definitions_and_permissions(site: Arc<TestSite>) {
+    let abi =
+        site.write("shop.json", r#"[{"type": "event", "name": "Opened", "inputs": [], "anonymous": false}]"#);
+    let shop = json!({ "name": "shop", "address": format!("0x{}", "11".repeat(20)), "abi": abi });
+    let chain = json!({ "chain_id": 31337, "rpc_urls": closed_url(), "contracts": [shop] });
+    let mut target = Target::start(site, json!({ "indexer": { "chains": [chain] } })).await;
+    target
+        .apply(&json!({ "triggers": [trigger("stored")], "inbound_sources": [source("stored")] }), &[])
+        .await
+        .must(0);
+    for name in ["new", "stored"] {
+        let file = json!({ "triggers": [with(trigger(name), "registry", json!("shop"))] });
+        target.rejects(file, &["no event of `shop`", "Opened"]).await;
+    }
+    for (member, value) in [("name", "a.b"), ("format", "email"), ("secret", "short")] {
+        target
+            .rejects(json!({ "inbound_sources": [with(source("s"), member, json!(value))] }), &[member])
+            .await;
+    }
+
+    let (api, organization) = (target.team.administrator().await, target.team.organization().to_owned());
+    let key = async |read_only: bool| {
+        let request = json!({ "tenantId": organization, "readOnly": read_only }).to_string();
+        let created = api.post(&format!("/api/v1/agents/{}/api-keys", Uuid::new_v4()), request).await.json();
+        created["apiKey"].as_str().unwrap().to_owned()
+    };
+    let allowed = json!({ "endpoints": [endpoint("e")] });
+    target.key = key(true).await;
+    target.fails(&allowed, &[], &["endpoint e", "write"]).await;
+    target.key = key(false).await;
+    for (section, content) in [
+        ("schemas", json!([schema("s")])),
+        ("workflows", json!([workflow(["MACHINE"; 2])])),
+        ("settings", json!({ "inline_contract_calls": false })),
+        ("inbound_sources", json!([source("s")])),
+    ] {
+        target.fails(&with(allowed.clone(), section, content), &[], &["admin"]).await;
+    }
+    target.fails(&allowed, &["--prune"], &["cannot delete", "admin"]).await;
+    assert_eq!(api.get("/api/v1/endpoints").await.json()["data"], json!([]));
+    target.apply(&allowed, &[]).await.must(0);
+}
+
+pub(crate) async fn a_named_action_needs_a_usable_workflow(site: Arc<TestSite>) {
+    let target = Target::start(site, json!({})).await;
+    for (login, role) in [("clerk", "CLERK"), ("reviewer", "FINANCE")] {
+        let person = json!({ "login": login, "name": login, "roles": [role], "password": SECRET });
+        let added =
+            target.team.administrator().await.post("/approvals/api/v1/users", person.to_string()).await;
+        assert_eq!(added.status, 201, "{}", added.text);
+    }
+    let actions = [with(action("pay"), "approval", json!({ "workflow": "Review" }))];
+    for (roles, cause) in [(["MACHINE"; 2], "no person can approve"), (["CLERK", "FINANCE"], "submit step")] {
+        let workflows = [workflow(roles)];
+        target.rejects(json!({ "workflows": workflows, "actions": actions }), &["action pay", cause]).await;
+        target.apply(&json!({ "workflows": workflows }), &[]).await.must(0);
+        target.rejects(json!({ "actions": actions }), &["action pay", cause]).await;
+    }
+    target
+        .apply(&json!({ "workflows": [workflow(["MACHINE", "FINANCE"])], "actions": actions }), &[])
+        .await
+        .must(0);
+    target.rejects(json!({ "workflows": [workflow(["MACHINE"; 2])] }), &["action pay", "no person"]).await;
+}
+
+pub(crate) async fn contracts_are_simulated(site: Arc<TestSite>) {
+    // The limit covers the gas limits of two transactions.
+    let chain = json!({ "id": "dry", "block_time_ms": 100, "accounts": { "daily_spend_max": 100_000_000 } });
+    let unfunded =
+        Target::start(Arc::clone(&site), json!({ "chain": with(chain.clone(), "faucet", json!(0)) })).await;
+    unfunded.rejects(json!({ "contracts": [contract("c")] }), &["transfer fee tokens"]).await;
+
+    let target = Target::start(site, json!({ "chain": with(chain, "faucet", json!(1_000_000_000)) })).await;
+    let failing = with(contract("c"), "init", json!({ "entry": "missing" }));
+    target.rejects(json!({ "contracts": [failing] }), &["would fail", "missing"]).await;
+    target.rejects(json!({ "contracts": several(3, contract) }), &["r2.acme", "daily_spend_max"]).await;
+    target.apply(&json!({ "contracts": several(2, contract) }), &[]).await.must(0);
+}
+
+pub(crate) async fn an_upgrade_is_tried_with_the_agents_state(site: Arc<TestSite>) {
+    let target = Target::start(site, json!({})).await;
+    let scaled =
+        |module, instances: u32| agent("a", module, &json!({ "scaling": { "instances": instances } }));
+    let count = async |name: &str| target.team.ask(name, &Value::Null).await["content"]["count"].take();
+    target.apply(&json!({ "agents": [scaled("counter", 2)] }), &[]).await.must(0);
+    assert_eq!([count("a").await, count("a-2").await], [1, 1]);
+    target.rejects(json!({ "agents": [scaled("echo", 2)] }), &["no import_state"]).await;
+    target.rejects(json!({ "agents": [scaled("counter", 1)] }), &["a-2 holds state"]).await;
+    target
+        .rejects(
+            json!({ "agents": [scaled("counter", 3), agent("a-3", "echo", &json!({}))] }),
+            &["named a-3"],
+        )
+        .await;
+    target.apply(&json!({ "agents": [scaled("counter", 3)] }), &["--dry-run"]).await.must(0);
+    assert_eq!(target.team.agent("a").await["versions"].as_array().unwrap().len(), 1);
+    assert_eq!(count("a").await, 2);
+}
+
+pub(crate) async fn features_are_checked_and_not_recorded(site: Arc<TestSite>) {
+    let target = Target::start(Arc::clone(&site), json!({})).await;
+    let file = json!({
+        "schemas": [with(schema("long"), "schema", json!({ "pattern": "^.{0,1000}$" }))],
+        "workflows": [with(workflow(["MACHINE"; 2]), "distinctApprovers", json!(true))],
+        "settings": { "inline_contract_calls": false },
+        "actions": [action("a")],
+        "agents": [agent("a", "echo", &json!({ "events": ["order.*"] }))],
+        "triggers": [trigger("t")],
+        "inbound_sources": [source("s")],
+    });
+    let rollbacks = async || target.node.api().get(STATUS).await.json()["rollback"].take();
+    let before = rollbacks().await;
+    target.apply(&file, &["--dry-run"]).await.must(0);
+    assert_eq!(rollbacks().await, before);
+    let _session = old_node(&site, "straggler").await;
+    for (section, content) in file.as_object().unwrap() {
+        target.rejects(json!({ section: content }), &["feature level", "straggler"]).await;
+    }
+}

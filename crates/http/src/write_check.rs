@@ -1,0 +1,82 @@
+//! The common part of the routes that validate a write without performing it.
+//!
+//! Such a route reports quotas instead of enforcing them, because only the client knows which other writes precede this one.
+
+use bowline_store::features::{self, Feature, Release};
+use bowline_store::{Engine, StoreError};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A write that is valid if it fits its quotas.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct WriteCheck {
+    /// The quotas that apply to it.
+    pub quotas: Vec<QuotaDemand>,
+}
+
+/// What a write needs of one quota. It fits if `required` is 0, or at most `available` minus the `consumed` of earlier writes.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct QuotaDemand {
+    /// The setting that defines the quota, or a description if there is none.
+    pub name: String,
+    /// What remains now; negative if the quota is already exceeded.
+    pub available: i64,
+    /// What must remain for the write to succeed.
+    pub required: i64,
+    /// By how much the write reduces what remains; negative if it frees some.
+    pub consumed: i64,
+}
+
+impl QuotaDemand {
+    /// A quota that the write leaves unchanged.
+    pub fn new(name: &str, limit: u64, used: u64) -> Self {
+        Self { name: name.to_owned(), available: signed(limit) - signed(used), required: 0, consumed: 0 }
+    }
+
+    /// The write adds this amount.
+    #[must_use]
+    pub fn adding(self, amount: u64) -> Self {
+        self.replacing(0, amount)
+    }
+
+    /// The write replaces one amount with another.
+    #[must_use]
+    pub fn replacing(self, before: u64, after: u64) -> Self {
+        let consumed = signed(after) - signed(before);
+        Self { required: consumed.max(0), consumed, ..self }
+    }
+
+    /// The write needs this amount to remain, whatever it consumes.
+    #[must_use]
+    pub fn requiring(self, amount: u64) -> Self {
+        Self { required: signed(amount), ..self }
+    }
+}
+
+/// Like [`features::require`], but records nothing, so a rollback remains possible.
+///
+/// # Errors
+/// [`StoreError::UpgradeIncomplete`] if a node would misread one of the features.
+pub async fn check_features(engine: &Engine, wanted: &[Feature]) -> Result<(), StoreError> {
+    for &feature in wanted {
+        if let Some(log) = features::cluster(engine).filter(|log| log.level() < feature.level()) {
+            features::require_support(feature, log.members().await, Release::OLDEST.level)?;
+        }
+        if let Engine::Postgres(store) = engine {
+            let usage = features::usage(store).await?;
+            if usage.features.get(feature.name) < Some(&feature.level()) {
+                let assumed_level = usage.features.get(Feature::UNRECORDED.name).copied();
+                features::require_support(
+                    feature,
+                    usage.nodes,
+                    assumed_level.unwrap_or(Release::OLDEST.level),
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn signed(amount: u64) -> i64 {
+    i64::try_from(amount).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,114 @@
+//! The validation that precedes the write of a trigger, and the checks that run it without writing.
+//!
+//! A check records no feature and reserves no quota.
+
+use bowline_http::{QuotaDemand, WriteCheck, check_features};
+use bowline_store::features::Feature;
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use super::{Handle, compose};
+use crate::endpoint_ref::endpoint_of;
+use crate::input::{TriggerChanges, TriggerInput};
+use crate::tables::{TriggerRecord, tenant_usage};
+use crate::{TriggerError, rules};
+
+/// In a check, the nil ID stands for an endpoint that will be created first.
+const PLANNED_ENDPOINTS: &[Uuid] = &[Uuid::nil()];
+
+impl Handle {
+    pub(crate) async fn check_create(
+        &self,
+        tenant_id: TenantId,
+        input: TriggerInput,
+    ) -> Result<WriteCheck, TriggerError> {
+        self.check_put(None, &self.validate_new(tenant_id, input, PLANNED_ENDPOINTS).await?).await
+    }
+
+    pub(crate) async fn check_change(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        changes: TriggerChanges,
+    ) -> Result<WriteCheck, TriggerError> {
+        let before = self.record(tenant_id, trigger_id).await?;
+        let input = compose::changed(self.view(&before).into_input(), changes);
+        self.check_put(Some(&before), &self.validate_next(&before, input, PLANNED_ENDPOINTS).await?).await
+    }
+
+    /// The record of a new trigger. The `planned` endpoints need not exist.
+    pub(super) async fn validate_new(
+        &self,
+        tenant_id: TenantId,
+        input: TriggerInput,
+        planned: &[Uuid],
+    ) -> Result<TriggerRecord, TriggerError> {
+        self.check_registry(input.registry.as_deref())?;
+        let record = compose::new_record(tenant_id, input, self.actions(), self.now())?;
+        self.check_types(&record)?;
+        self.check_endpoints(&record, planned).await?;
+        Ok(record)
+    }
+
+    /// Like [`Self::validate_new`], for the record that replaces `before`.
+    pub(super) async fn validate_next(
+        &self,
+        before: &TriggerRecord,
+        input: TriggerInput,
+        planned: &[Uuid],
+    ) -> Result<TriggerRecord, TriggerError> {
+        if input.registry != before.registry {
+            self.check_registry(input.registry.as_deref())?;
+        }
+        let known: Vec<Uuid> =
+            before.actions.iter().filter_map(endpoint_of).chain(planned.iter().copied()).collect();
+        let record = compose::next_record(before.clone(), input, self.actions(), self.now())?;
+        if (&record.registry, &record.conditions) != (&before.registry, &before.conditions) {
+            self.check_types(&record)?;
+        }
+        self.check_endpoints(&record, &known).await?;
+        self.check_replacements(before, &record).await?;
+        Ok(record)
+    }
+
+    /// Checks the features that [`Self::put`] requires, and reports the quotas that it enforces.
+    pub(super) async fn check_put(
+        &self,
+        before: Option<&TriggerRecord>,
+        record: &TriggerRecord,
+    ) -> Result<WriteCheck, TriggerError> {
+        let is_exempt = before.is_some_and(|before| compose::adds_nothing(before, record, self.actions()));
+        let bytes = if is_exempt {
+            rules::memory_of(record).unwrap_or(0)
+        } else {
+            check_features(&self.store().engine(), &features_of(record)).await?;
+            rules::memory_of(record).map_err(TriggerError::Invalid)?
+        };
+        let (usage, config) =
+            (tenant_usage(self.store(), record.tenant_id, record.trigger_id).await?, &self.0.config);
+        let mut quotas = vec![
+            QuotaDemand::new("triggers.per_tenant_max", config.per_tenant_max, usage.count)
+                .adding(before.is_none().into()),
+            // The whole trigger must fit next to the others, even if it shrinks.
+            QuotaDemand::new(
+                "triggers.tenant_bytes_max",
+                config.tenant_bytes_max,
+                usage.bytes - usage.trigger_bytes,
+            )
+            .replacing(usage.trigger_bytes, bytes)
+            .requiring(bytes),
+        ];
+        quotas.extend(self.0.room.demands(self.store(), record, bytes, self.now()).await?);
+        if is_exempt {
+            quotas.iter_mut().for_each(|quota| quota.required = 0);
+        }
+        Ok(WriteCheck { quotas })
+    }
+}
+
+pub(super) fn features_of(record: &TriggerRecord) -> Vec<Feature> {
+    let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
+    used.extend(rules::reads_nested_fields(record).then_some(Feature::NESTED_FIELDS));
+    used.extend(rules::signer::is_tested(record).then_some(Feature::SIGNED_BY));
+    used
+}
