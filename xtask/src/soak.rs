@@ -101,7 +101,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 18] = [
+const TARGETS: [&str; 19] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -115,6 +115,7 @@ const TARGETS: [&str; 18] = [
     "header",
     "inbound",
     "metering",
+    "named_action",
     "proof_bundle",
     "verifier",
     "transaction",
