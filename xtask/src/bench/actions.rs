@@ -28,6 +28,7 @@ const ORGANIZATION: &str = "11111111-1111-4111-8111-111111111111";
 const SETTINGS: &str =
     "approvals: {enabled: true}\ntriggers: {delivery: {allow: [127.0.0.1], workers: 80}}\n";
 const EVENTS: &str = "SELECT count(*) FROM ves_events";
+const AWAITING_CALLS: &str = "SELECT count(*) FROM action_calls WHERE state = 'awaiting_approval'";
 /// An idle PostgreSQL backend publishes its statistics within 10 seconds.
 const STATISTICS_DELAY: Duration = Duration::from_secs(11);
 /// The tolerance for "the same" between two idle measurements.
@@ -125,6 +126,8 @@ impl Bench<'_> {
         let throughput = self.throughput(&target)?;
         node.stop()?;
         let events_per_call = (self.query(&database, EVENTS)? - before) / f64::from(throughput.calls);
+        // Its autovacuum and checkpoint would otherwise run while the peers are measured.
+        self.execute(&self.postgres.url(), "DROP DATABASE bench_actions WITH (FORCE)")?;
         Ok((throughput, events_per_call))
     }
 
@@ -150,6 +153,8 @@ impl Bench<'_> {
             let before = counters()?;
             std::thread::sleep(Duration::from_secs(idle_secs));
             let after = counters()?;
+            let awaiting = self.query(&database, AWAITING_CALLS)?;
+            ensure!(awaiting >= f64::from(total), "only {awaiting} of {total} calls still await approval");
             let [transactions, rows] = [0, 1].map(|index| (after[index] - before[index]) / idle_secs as f64);
             let memory = node.memory_kib()? as f64 / 1024.0;
             writeln!(text, "| {total} | {memory:.0} MiB | {transactions:.1} | {rows:.0} |")?;
@@ -299,10 +304,14 @@ impl Bench<'_> {
     }
 
     fn query(&self, database: &str, sql: &str) -> Result<f64> {
+        self.execute(database, sql)?.trim().parse().with_context(|| format!("{sql}: expected a number"))
+    }
+
+    fn execute(&self, database: &str, sql: &str) -> Result<String> {
         let output =
             Command::new(self.postgres.bindir().join("psql")).args(["-XAtc", sql, database]).output()?;
-        let number = String::from_utf8_lossy(&output.stdout).trim().parse();
-        number.with_context(|| format!("{sql}: {}", String::from_utf8_lossy(&output.stderr)))
+        ensure!(output.status.success(), "{sql}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     fn spawn(&self, command: &mut Command) -> Result<Peer> {
@@ -318,6 +327,7 @@ impl Bench<'_> {
 impl Throughput {
     fn checked(self) -> Result<Self> {
         ensure!(self.received == self.calls, "{} calls sent {} requests", self.calls, self.received);
+        ensure!(self.calls_per_sec > 0.0, "no call ended during the measurement");
         eprintln!("{:.0} calls/s", self.calls_per_sec);
         Ok(self)
     }

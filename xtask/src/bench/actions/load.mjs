@@ -46,6 +46,7 @@ for (const key = randomUUID(), deadline = performance.now() + 90_000; ; await sl
 }
 
 let calls = 1;
+let completed = 0;
 /** @type {number[]} */
 const latencies = [];
 const start = performance.now() + warmup_secs * 1000;
@@ -56,11 +57,13 @@ async function client() {
     const before = performance.now();
     await call(randomUUID());
     const after = performance.now();
-    if (after >= start && after < end) latencies.push(after - before);
+    if (after >= start && after < end) completed += 1;
+    // Calls that outlast the measurement count too, or a stall at its end would be hidden.
+    if (after >= start) latencies.push(after - before);
   }
 }
 await Promise.all(Array.from({ length: CLIENTS }, client));
 latencies.sort((one, other) => one - other);
 const [p50_ms, p99_ms] = [0.5, 0.99].map((share) => latencies[Math.floor(latencies.length * share)] ?? 0);
-console.log(JSON.stringify({ calls, received, calls_per_sec: latencies.length / seconds, p50_ms, p99_ms }));
+console.log(JSON.stringify({ calls, received, calls_per_sec: completed / seconds, p50_ms, p99_ms }));
 receiver.close().closeAllConnections();
