@@ -28,6 +28,7 @@ mod external {
             the_python_mcp_sdk_calls_actions,
             the_typescript_client_and_mcp_sdk_call_actions,
             a_killed_langgraph_agent_refunds_once,
+            an_mcp_action_sends_each_call_once,
         }
     }
 }
@@ -36,6 +37,11 @@ const CALLERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/callers");
 const SETTINGS: &str = include_str!("../../../../examples/refund/node.yaml");
 const PASSWORD: &str = "at least twelve characters";
 const PAY_KEY: &str = "the-payment-providers-key";
+/// Runs the MCP server `$1`, and appends each message to the file `$2` before the server gets it.
+const MCP_RECORDER: &str = r#"while IFS= read -r line; do
+    printf '%s\n' "$line" >> "$2"
+    printf '%s\n' "$line"
+done | node "$1" stdio"#;
 
 /// A node with the refund project, a reviewer and an agent's `write` key.
 pub(crate) struct Project {
@@ -249,4 +255,55 @@ pub(crate) async fn a_killed_langgraph_agent_refunds_once(site: Arc<TestSite>) {
     let project = Project::start(&site, SETTINGS).await;
     project.script(&python, "graph.py").await;
     assert_eq!(project.refunded(), ["approved"]);
+}
+
+pub(crate) async fn an_mcp_action_sends_each_call_once(site: Arc<TestSite>) {
+    let server = from_xtask("BOWLINE_TEST_NPM") + "/@modelcontextprotocol/server-everything/dist/index.js";
+    let (recorder, log) = (site.write("recorder.sh", MCP_RECORDER), site.write("messages.jsonl", ""));
+    let delivery = json!({
+        "allow": ["127.0.0.1"], "mcp_stdio_allowed": true, "mcp_commands": [["sh", recorder, server, log]],
+        "mcp_path": std::env::var("PATH").unwrap(),
+    });
+    let settings = format!("approvals: {{enabled: true}}\ntriggers: {{delivery: {delivery}}}\n");
+    let project = Project::start(&site, &settings).await;
+    let action = json!({
+        "name": "sum", "action_type": "mcp", "callers": ["client:*"],
+        "config": {"command": "sh", "args": [recorder, server, log], "tool_name": "get-sum", "max_attempts": 3, "timeout_ms": 60_000},
+        "approval": {"workflow": "Refund", "when": {"field": "a", "op": "gt", "value": 100}},
+    });
+    site.write("sum.json", json!({ "actions": [action] }).to_string());
+    project.admin("apply -f sum.json").await.must(0);
+    let received = || -> Vec<Value> {
+        let lines = std::fs::read_to_string(&log).unwrap();
+        let messages = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        messages
+            .filter(|message| message["method"] == "tools/call")
+            .map(|call| {
+                json!([call["params"]["_meta"]["bowline/idempotency-key"], call["params"]["arguments"]])
+            })
+            .collect()
+    };
+    let expect = async |line: &str, exit: i32, state: &str| {
+        let call = project.run(&project.agent_key, line).await.json(exit)["data"].take();
+        assert_eq!(call["state"], state, "{line}: {call}");
+        call
+    };
+
+    // The tool reports an error for anything but numbers.
+    let invalid = r#"actions call sum {"a":1,"b":"two"} --key invalid --wait"#;
+    let unknown = text(&expect(invalid, 1, "unknown").await["id"]);
+    let retry = project.client(&project.agent_key).retry_call(&unknown).await.unwrap_err();
+    assert!(retry.to_string().contains("would not deduplicate"), "{retry}");
+
+    let large = r#"actions call sum {"a":140,"b":2} --key large"#;
+    let approved = text(&expect(large, 0, "awaiting_approval").await["id"]);
+    let request = project.request().await;
+    assert_eq!(received().len(), 1);
+    project.client(&project.reviewer_token).approve(&request, None).await.unwrap();
+    let call = expect(&format!("{large} --wait"), 0, "succeeded").await;
+    assert!(call["result"].to_string().contains("142"), "{call}");
+
+    assert_eq!(expect(large, 0, "succeeded").await["attempts"], 1);
+    assert_eq!(expect(invalid, 1, "unknown").await["attempts"], 1);
+    assert_eq!(received(), [json!([unknown, {"a": 1, "b": "two"}]), json!([approved, {"a": 140, "b": 2}])]);
 }
