@@ -16,12 +16,12 @@ from langchain_core.tools import InjectedToolCallId, tool
 from langgraph.checkpoint.sqlite import SqliteSaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
-from project import agent, request_for, reviewer
+from project import WAIT_SECS_MAX, agent, request_for, reviewer
 
 
 def refund(order: str, amount: int, tool_call_id: Annotated[str, InjectedToolCallId]) -> str:
     """Refunds an order."""
-    call = agent.call_action("refund", {"order": order, "amount": amount}, idempotency_key=tool_call_id).wait(120)
+    call = agent.call_action("refund", {"order": order, "amount": amount}, idempotency_key=tool_call_id).wait(WAIT_SECS_MAX)
     if sys.argv[1] == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
     return str(call.result)
@@ -51,8 +51,8 @@ def supervise() -> None:
         finally:
             first.kill()
     reviewer.approve(request)
-    assert subprocess.run([*command, "crash"]).returncode == -signal.SIGKILL
-    subprocess.run([*command, "finish"], check=True)
+    assert subprocess.run([*command, "crash"], timeout=WAIT_SECS_MAX).returncode == -signal.SIGKILL
+    subprocess.run([*command, "finish"], check=True, timeout=WAIT_SECS_MAX)
     assert not list(reviewer.approval_inbox())
 
 

@@ -6,15 +6,16 @@ from typing import Any
 import httpx2
 from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
-from project import AGENT_KEY, URL, request_for, reviewer
+from project import AGENT_KEY, URL, Deadline, request_for, reviewer
 
 
 async def refund(client: Any, order: str) -> Any:
+    deadline = Deadline(f"the refund of {order}")
     while True:
         result = await client.call_tool("refund", {"order": order, "amount": 140, "idempotency_key": order})
         if result.structured_content["state"] not in ("awaiting_approval", "waiting", "running"):
             return result
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(deadline.next_delay())
 
 
 def decide() -> None:

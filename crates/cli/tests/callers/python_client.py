@@ -3,7 +3,7 @@
 import asyncio
 from unittest import TestCase
 
-from project import AGENT_KEY, ORGANIZATION, URL, admin, agent, request_for, reviewer
+from project import AGENT_KEY, ORGANIZATION, URL, Deadline, admin, agent, request_for, reviewer
 
 from bowline_ves import Agent, ApiError, AsyncClient, CallFailed, CallTimeout, Stream, verify_bundle
 
@@ -60,10 +60,11 @@ async def asynchronous() -> None:
     reviewer.reject(request_for("rejected"), "no receipt")
     with raises(CallFailed, "no receipt"):
         await rejected.wait(60)
+    deadline = Deadline("the story to become idle")
     while small.story_id not in [story["id"] async for story in client.stories(status="idle")]:
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(deadline.next_delay())
 
 
 proof = synchronous()
-asyncio.run(asyncio.wait_for(asynchronous(), 60))
+asyncio.run(asynchronous())
 verify_bundle(proof, sequencer_keys=admin.sequencer_keys().values())
