@@ -195,13 +195,25 @@ impl PostgresRestore {
     }
 
     async fn find_obstacle(&mut self, replace: bool) -> sqlx::Result<Option<RestoreObstacle>> {
-        let sessions: i64 = sqlx::query_scalar(
-            "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
-             AND application_name = ANY($1)",
-        )
-        .bind(&self.node_application_names)
-        .fetch_one(self.snapshot.client())
-        .await?;
+        let mut sessions = 0_i64;
+        // The sessions of a node that has just stopped take a moment to end.
+        for wait_secs in [0.0_f64, 0.1, 0.4, 1.5] {
+            // Otherwise, a transaction keeps its first view of the sessions.
+            sqlx::query("SELECT pg_sleep($1), pg_stat_clear_snapshot()")
+                .bind(wait_secs)
+                .execute(self.snapshot.client())
+                .await?;
+            sessions = sqlx::query_scalar(
+                "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+                 AND application_name = ANY($1)",
+            )
+            .bind(&self.node_application_names)
+            .fetch_one(self.snapshot.client())
+            .await?;
+            if sessions == 0 {
+                break;
+            }
+        }
         if sessions > 0 {
             return Ok(Some(RestoreObstacle::NodesConnected(sessions.unsigned_abs())));
         }
