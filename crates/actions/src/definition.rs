@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 const BYTES_MAX: usize = 128 << 10;
 
 /// Settings of a trigger's action that have no meaning for a call.
-const TRIGGER_SETTINGS: [&str; 4] = ["enabled", "ordering_key_template", "record_outcome", "retractions"];
+const TRIGGER_SETTINGS: [&str; 5] =
+    ["await_finality", "enabled", "ordering_key_template", "record_outcome", "retractions"];
 
 /// The definition of a named action.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

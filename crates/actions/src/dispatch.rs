@@ -11,7 +11,7 @@ use bowline_causation::{CausedBy, EventRef, Initiator, Provenance, defect};
 use bowline_deliveries::dispatch::{AttemptEnd, Dispatch, Dispatcher, Permit};
 use bowline_deliveries::tables::ClaimedJob;
 use bowline_store::{StoreError, StoredEvent};
-use bowline_types::{EventId, public_tenant};
+use bowline_types::EventId;
 use serde_json::json;
 
 use crate::approval::Denial;
@@ -139,17 +139,13 @@ impl Service {
         if journal.is_cancelled(action.tenant_id, path).await? {
             return Err(cancelled(CallProblem::new("CANCELLED", "its story was cancelled")));
         }
-        if let Some(reason) = journal.retraction_in(path).await? {
-            return Err(Obstacle::Denied((CallState::Failed, CallProblem::new("CAUSE_RETRACTED", reason))));
-        }
-        let first = path.first().filter(|first| first.envelope.stream.tenant_id == public_tenant());
         if action.definition.await_finality
-            && let Some((first, finality)) = first.zip(self.automation.evm_finality())
-            && let Some(event_id) = journal.current_version(first).await?
-            && let Some(current) = journal.line().store.event(first.envelope.stream, event_id).await?
-            && let Some(reason) = finality.obstacle(&current).await
+            && let Some(reason) = self.automation.unfinalized_cause(path).await?
         {
             return Err(Obstacle::Wait(FINALITY_POLL, CallProblem::new("NOT_FINAL", reason)));
+        }
+        if let Some(reason) = journal.retraction_in(path).await? {
+            return Err(Obstacle::Denied((CallState::Failed, CallProblem::new("CAUSE_RETRACTED", reason))));
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use bowline_store::StoreError;
-use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp, public_tenant};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -171,9 +171,22 @@ impl Automation {
         self.entries().evm_finality = Some(provider);
     }
 
-    /// The finality of EVM chains, if this process provides that.
-    pub fn evm_finality(&self) -> Option<Arc<dyn EvmFinality>> {
-        self.entries().evm_finality.clone()
+    /// Why the EVM log at the start of a path is not final. Check for a retraction afterwards.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn unfinalized_cause(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
+        let finality = self.entries().evm_finality.clone();
+        if let Some((first, finality)) = path.first().zip(finality)
+            && first.envelope.stream.tenant_id == public_tenant()
+            // The block that a retraction names never becomes final.
+            && first.envelope.event_type != "Retracted"
+            && let Some(event_id) = self.journal.current_version(first).await?
+            && let Some(current) = self.journal.line().store.event(first.envelope.stream, event_id).await?
+        {
+            return Ok(finality.obstacle(&current).await);
+        }
+        Ok(None)
     }
 
     /// Registers a subsystem's unfinished work.

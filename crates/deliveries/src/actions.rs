@@ -39,7 +39,7 @@ pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, Te
 pub use self::secrets::{MASK, mask_secrets};
 use self::secrets::{masks_left, put_back, take_out};
 pub(crate) use self::settings::SettingsReader;
-use self::settings::{DEADLINE, RECORD_OUTCOME, expressions_memory_bytes};
+use self::settings::{AWAIT_FINALITY, DEADLINE, RECORD_OUTCOME, expressions_memory_bytes};
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template};
 pub use self::vault::reseal_action;
 use self::vault::{SecretBinding, Secrets, Vault};
@@ -155,6 +155,7 @@ impl Actions {
             endpoint,
             is_enabled,
             payload_use,
+            awaits_finality: config.get(AWAIT_FINALITY) == Some(&Value::Bool(true)),
             records_outcome: config.get(RECORD_OUTCOME) == Some(&Value::Bool(true)),
             deadline,
             attempts_max,

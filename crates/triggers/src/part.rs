@@ -137,9 +137,22 @@ impl Part for TriggerPart {
             Ok(inspector) => unguarded(inspector.as_ref()).await.map_err(|error| error.to_string()),
             Err(reason) => Err(reason.clone()),
         };
+        let early_payments = match look.inspector {
+            Ok(inspector) => {
+                tables::signers::early_payments(inspector.as_ref()).await.map_err(|error| error.to_string())
+            }
+            Err(reason) => Err(reason.clone()),
+        };
         let store = look.store.clone();
-        let facts =
-            TriggerFacts { store, matching, waiting_jobs, disabled_endpoints, unguarded, now: look.now };
+        let facts = TriggerFacts {
+            store,
+            matching,
+            waiting_jobs,
+            disabled_endpoints,
+            unguarded,
+            early_payments,
+            now: look.now,
+        };
         bowline_part::run(CHECKS, &facts, look)
     }
 

@@ -56,7 +56,9 @@ pub(crate) use parse::{EVENT_TYPE_MATCHES, NODES_MAX, compile_conditions};
 pub(crate) use trigger::{Advance, Reversal, Rule, RuleAction};
 pub use trigger_index::{IndexLookup, TriggerIndex};
 pub(crate) use view::EventView;
-pub(crate) use warnings::warnings;
+pub(crate) use warnings::all_warnings;
+#[cfg(test)]
+use warnings::warnings;
 
 /// The registry of triggers on an organization's own streams.
 pub(crate) const LINE: &str = "line";

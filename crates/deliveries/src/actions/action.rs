@@ -127,6 +127,8 @@ pub(crate) struct Action {
     pub(crate) is_enabled: bool,
     /// Whether the end of each delivery is appended as an event.
     pub(crate) records_outcome: bool,
+    /// Whether it waits until the EVM log that caused it is final.
+    pub(crate) awaits_finality: bool,
     pub(crate) payload_use: super::original::PayloadUse,
     /// The time after a job was made from which on its delivery is worthless.
     pub(crate) deadline: Option<Duration>,

@@ -7,7 +7,7 @@ use bowline_store::features::Feature;
 
 use super::object;
 use super::ordering::ORDERING_KEY;
-use super::settings::RECORD_OUTCOME;
+use super::settings::{AWAIT_FINALITY, RECORD_OUTCOME};
 use crate::tables::ActionRecord;
 
 impl ActionRecord {
@@ -18,7 +18,8 @@ impl ActionRecord {
         let is_native = ActionKind::parse(&self.action_type).is_some() || has(RECORD_OUTCOME);
         let features = [
             is_native.then_some(Feature::NATIVE_ACTIONS),
-            (self.action_type == ActionKind::Named.as_str()).then_some(Feature::NAMED_ACTIONS),
+            (self.action_type == ActionKind::Named.as_str() || has(AWAIT_FINALITY))
+                .then_some(Feature::NAMED_ACTIONS),
             has(ORDERING_KEY).then_some(Feature::ORDERED_DELIVERIES),
             self.config.contains(super::original::ORIGINAL_PAYLOAD).then_some(Feature::ORIGINAL_PAYLOAD),
         ];

@@ -15,6 +15,9 @@ pub(crate) const DEADLINE: &str = "deadline_secs";
 /// The setting, common to all actions, that appends each delivery's outcome as an event.
 pub(crate) const RECORD_OUTCOME: &str = "record_outcome";
 
+/// The setting, common to all actions, that waits for the finality of an EVM log.
+pub(crate) const AWAIT_FINALITY: &str = "await_finality";
+
 /// The longest deadline: 30 days.
 const DEADLINE_SECS_MAX: u64 = 2_592_000;
 
@@ -38,21 +41,23 @@ impl<'a> SettingsReader<'a> {
     pub(crate) fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
         let unknown = config.keys().filter(|key| {
             !known.contains(&key.as_str())
-                && ![DEADLINE, RECORD_OUTCOME, ORDERING_KEY].contains(&key.as_str())
+                && ![AWAIT_FINALITY, DEADLINE, RECORD_OUTCOME, ORDERING_KEY].contains(&key.as_str())
         });
         let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
         for key in unknown.take(PROBLEMS_MAX) {
             reader.refuse(
                 key,
                 format!(
-                    "unknown setting; expected one of {}, {ORDERING_KEY}, {RECORD_OUTCOME}, {DEADLINE}",
+                    "unknown setting; expected one of {}, {AWAIT_FINALITY}, {ORDERING_KEY}, {RECORD_OUTCOME}, {DEADLINE}",
                     known.join(", ")
                 ),
             );
         }
         reader.number(DEADLINE, (1, DEADLINE_SECS_MAX), DEADLINE_SECS_MAX);
-        if reader.get(RECORD_OUTCOME).is_some_and(|value| !value.is_boolean()) {
-            reader.refuse(RECORD_OUTCOME, "must be true or false");
+        for flag in [AWAIT_FINALITY, RECORD_OUTCOME] {
+            if reader.get(flag).is_some_and(|value| !value.is_boolean()) {
+                reader.refuse(flag, "must be true or false");
+            }
         }
         reader
     }

@@ -323,7 +323,10 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     }
     let checked = async {
         let event = runner.event(&job).await?;
-        let obstacle = cause::obstacle(&runner.context, &job.claimed, &event.record.job.event).await?;
+        let mut obstacle = cause::obstacle(&runner.context, &job.claimed, &event.record.job.event).await?;
+        if obstacle.is_none() && job.action.as_ref().is_ok_and(|action| action.awaits_finality) {
+            obstacle = Box::pin(cause::unfinalized(&runner.context, &job.claimed)).await?;
+        }
         Ok::<_, StoreError>((event, obstacle))
     };
     let event = match Box::pin(checked).await {

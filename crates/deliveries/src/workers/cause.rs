@@ -14,6 +14,7 @@ use crate::service::DeliveryContext;
 use crate::tables::{ClaimedJob, EVENT_RETRACTED};
 
 const FINALITY_PAUSE: Duration = Duration::from_millis(500);
+const EVM_FINALITY_PAUSE: Duration = Duration::from_secs(10);
 
 const APPROVED: &str = "approval.approved";
 
@@ -70,4 +71,24 @@ pub(super) async fn obstacle(
         return Ok(Some(cancel(job, EVENT_RETRACTED.to_owned())));
     }
     Ok(None)
+}
+
+/// How the claim ends unless the EVM log at the start of the job's story is final.
+pub(super) async fn unfinalized(
+    context: &DeliveryContext,
+    job: &ClaimedJob,
+) -> Result<Option<Conclusion>, StoreError> {
+    let Some(automation) = context.automation.get() else { return Ok(None) };
+    let journal = automation.journal();
+    let Some(cause) = journal.line().store.event(job.stream, job.event_id).await? else { return Ok(None) };
+    if journal.has_signed(job.tenant_id, EventId::new(job.job_id)).await? {
+        return Ok(None);
+    }
+    let path = journal.path_to(job.tenant_id, cause).await?;
+    if let Some(reason) = automation.unfinalized_cause(&path).await? {
+        let mut waiting = give_back(job, EVM_FINALITY_PAUSE, ReturnReason::Busy, context.clock.now());
+        waiting.report.error = Some(format!("NOT_FINAL: {reason}"));
+        return Ok(Some(waiting));
+    }
+    Ok(journal.retraction_in(&path).await?.map(|reason| cancel(job, format!("CAUSE_RETRACTED: {reason}"))))
 }

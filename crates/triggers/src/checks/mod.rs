@@ -5,6 +5,7 @@
 //! exists.
 
 mod endpoints;
+pub(crate) mod finality;
 mod matching;
 mod servers;
 mod signers;
@@ -28,6 +29,8 @@ pub struct TriggerFacts {
     pub disabled_endpoints: Fact<Vec<DisabledEndpoint>>,
     /// The first triggers that select one of the node's event types from any signer, each with that type.
     pub unguarded: Fact<Vec<(String, String)>>,
+    /// The first triggers that call a contract for EVM logs without `await_finality`.
+    pub early_payments: Fact<Vec<uuid::Uuid>>,
     /// The present time on this machine.
     pub now: Timestamp,
 }
@@ -45,6 +48,11 @@ pub const CHECKS: &[Check<TriggerFacts>] = &[
         name: "signed_by",
         about: "no trigger takes a client's event for the node's",
         judge: signers::signers,
+    },
+    Check {
+        name: "payment_finality",
+        about: "no contract is called for a log that is not final",
+        judge: finality::payment_finality,
     },
     Check { name: "db_active", about: "few statements are running concurrently", judge: servers::active },
 ];

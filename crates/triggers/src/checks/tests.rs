@@ -45,6 +45,7 @@ fn healthy() -> TriggerFacts {
         waiting_jobs,
         disabled_endpoints,
         unguarded: Ok(Vec::new()),
+        early_payments: Ok(Vec::new()),
         now: ago(0),
     }
 }
@@ -122,6 +123,7 @@ fn what_could_not_be_looked_at_is_skipped_with_the_reason() {
         store: Err("no connection".to_owned()),
         matching: Err("no connection".to_owned()),
         waiting_jobs: Err("no connection".to_owned()),
+        early_payments: Err("no connection".to_owned()),
         unguarded: Err("no connection".to_owned()),
         disabled_endpoints: Err("no connection".to_owned()),
         now: ago(0),

@@ -12,7 +12,7 @@ use crate::tables::TriggerRecord;
 use crate::{FieldProblem, TriggerError, trigger_owner};
 
 /// Settings that change neither the receiver nor the content.
-const TUNING: &str = "deadline_secs enabled expected_status_codes gas_limit max_attempts old_secrets_until \
+const TUNING: &str = "await_finality deadline_secs enabled expected_status_codes gas_limit max_attempts old_secrets_until \
     ordering_key_template rate_limit_per_minute record_outcome retractions retry_secs signing_secrets timeout_ms timeout_seconds";
 
 /// Settings that name the receiver, or what is paid.

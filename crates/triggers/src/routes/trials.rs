@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::TriggerRoutes;
 use super::written::Written;
-use crate::rules::warnings;
+use crate::rules::all_warnings;
 use crate::{
     Backtest, BacktestQuery, ConditionState, EventRef, Explanation, Rule, TestSend, TriggerError,
     TriggerInput, trigger_owner,
@@ -143,7 +143,7 @@ pub(super) async fn dry_run(
     let event = wanted.event(&member)?;
     let _turn = access.turn(Work::Computes, organization).await?;
     let trigger = state.triggers.get(organization, id).await?;
-    let warnings = warnings(trigger.registry.as_deref(), &trigger.conditions);
+    let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
     let explanation = state.triggers.dry_run(organization, Rule::Stored(id), event).await?;
     Ok(data(DryRunResult { explanation, warnings }))
 }
@@ -166,7 +166,7 @@ pub(super) async fn dry_run_given(
     let event = wanted.event(&member)?;
     let _turn = access.turn(Work::Computes, organization).await?;
     let trigger = Box::new(trigger.expanded());
-    let warnings = warnings(trigger.registry.as_deref(), &trigger.conditions);
+    let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
     let explanation = state.triggers.dry_run(organization, Rule::Given(trigger), event).await?;
     Ok(data(DryRunResult { explanation, warnings }))
 }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::trigger_pages::TriggerPages;
 use super::written::Written;
 use super::{TriggerRoutes, authorize_actions};
-use crate::rules::warnings;
+use crate::rules::all_warnings;
 use crate::{TriggerChanges, TriggerInput, TriggerList, TriggerView};
 
 /// Bytes of the conditions and actions of one trigger at most, about.
@@ -166,7 +166,7 @@ pub(super) fn shown(organization_id: TenantId, view: TriggerView) -> Trigger {
 }
 
 fn with_warnings(organization_id: TenantId, view: TriggerView) -> Trigger {
-    let warnings = warnings(view.registry.as_deref(), &view.conditions);
+    let warnings = all_warnings(view.registry.as_deref(), &view.conditions, &view.actions);
     Trigger { warnings, ..shown(organization_id, view) }
 }
 

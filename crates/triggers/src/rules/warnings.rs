@@ -17,6 +17,8 @@ use super::node::{Expected, Node, Operator, Test};
 use super::parse::NODES_MAX;
 use super::{LINE, compile_conditions, signer};
 use crate::ConditionInput;
+use crate::checks::finality;
+use crate::input::ActionInput;
 
 /// The fields of a `line` event that come from its envelope.
 const ENVELOPE_FIELDS: [&str; 6] =
@@ -24,6 +26,15 @@ const ENVELOPE_FIELDS: [&str; 6] =
 
 /// The longest `in` list whose values are tried against the other conditions.
 const CANDIDATES_MAX: usize = 16;
+
+/// [`warnings`], and those about the actions.
+pub(crate) fn all_warnings(
+    registry: Option<&str>,
+    conditions: &[ConditionInput],
+    actions: &[ActionInput],
+) -> Vec<String> {
+    warnings(registry, conditions).into_iter().chain(finality::warning(registry, actions)).collect()
+}
 
 /// One sentence for each finding; none if the conditions are invalid.
 pub(crate) fn warnings(registry: Option<&str>, conditions: &[ConditionInput]) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Reads the enabled triggers that may select one of the node's event types, for `doctor`.
+//! Reads the enabled triggers that `doctor` may warn about.
 //!
 //! The database only narrows the search by text; the rules decide. Triggers are read in pages, on a read-only connection.
 
@@ -24,6 +24,27 @@ pub(crate) async fn page(
          ORDER BY t.trigger_id LIMIT {PAGE_TRIGGERS}",
         tests.join(" OR ")
     );
+    select(inspector, after, rest).await
+}
+
+/// The first triggers that call a contract for EVM logs without `await_finality`.
+pub(crate) async fn early_payments(inspector: &dyn Diagnostics) -> Result<Vec<Uuid>, StoreError> {
+    let rest = "t.enabled AND t.deleted_at IS NULL AND coalesce(t.registry, '') NOT IN ('line', 'casper', 'chain')
+         AND EXISTS (SELECT 1 FROM trigger_actions n WHERE n.trigger_id = t.trigger_id AND n.action_type = 'call_contract'
+             AND CAST(n.config AS text) NOT LIKE '%\"await_finality\"%')
+         ORDER BY t.trigger_id LIMIT 10";
+    Ok(select(inspector, Uuid::nil(), rest.to_owned())
+        .await?
+        .iter()
+        .map(|record| record.trigger_id)
+        .collect())
+}
+
+async fn select(
+    inspector: &dyn Diagnostics,
+    after: Uuid,
+    rest: String,
+) -> Result<Vec<TriggerRecord>, StoreError> {
     match inspector.reader().await? {
         Reader::Sqlite(file) => {
             file.run(move |connection| sqlite::facts::triggers_after(connection, after, &rest)).await
