@@ -186,6 +186,7 @@ impl Service {
             attempts: 0,
             in_flight: None,
             uncertain_since: None,
+            timeline: None,
             cancellation: None,
             is_requeued: false,
             outcome_id: None,

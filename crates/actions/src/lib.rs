@@ -11,8 +11,11 @@ extern crate bowline_route_macros as utoipa;
 
 mod admission;
 mod approval;
+mod carry;
 mod definition;
 mod dispatch;
+#[doc(hidden)]
+pub mod fuzzing;
 mod lifecycle;
 mod owners;
 mod part;

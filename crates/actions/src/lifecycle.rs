@@ -39,6 +39,8 @@ pub(crate) struct CallRecord {
     pub(crate) in_flight: Option<(u32, Timestamp)>,
     /// The earliest time at which it may have taken effect.
     pub(crate) uncertain_since: Option<Timestamp>,
+    /// The database's timeline, if a failover could lose the start of the next attempt. No event records that start.
+    pub(crate) timeline: Option<String>,
     /// A cancellation that waits for the attempt in flight.
     pub(crate) cancellation: Option<CallProblem>,
     /// It was retried by hand, possibly before its job had ended.

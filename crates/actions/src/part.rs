@@ -11,6 +11,7 @@ use bowline_deliveries::{DeliveryHandles, OwnersOf};
 use bowline_http::WaitingRequests;
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, Dependencies, Offer, Part, PartError, build_alone};
+use bowline_store::continuity::CarriedTable;
 use bowline_store::{EncodedColumn, Migration};
 
 use crate::lifecycle::CallRecord;
@@ -51,6 +52,10 @@ impl Part for ActionsPart {
 
     fn migrations(&self) -> &'static [Migration] {
         crate::tables::MIGRATIONS
+    }
+
+    fn carried_tables(&self) -> &'static [CarriedTable] {
+        crate::tables::access::CARRIED_TABLES
     }
 
     fn encoded_columns(&self) -> &'static [EncodedColumn] {
@@ -97,6 +102,7 @@ impl Part for ActionsPart {
         };
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(state)),
+            carry_over: Some(Arc::clone(&service) as _),
             sealed_columns: vec![actions::sealed_secrets(deliveries.secrets_key())],
             start: Box::new(move |tasks| {
                 let shutdown = tasks.followers.shutdown().clone();

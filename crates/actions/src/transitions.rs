@@ -7,6 +7,7 @@ use bowline_causation::call::{Requested, request_id, success_id};
 use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
 use bowline_deliveries::dispatch::Response;
+use bowline_store::continuity::timeline;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
 use serde_json::json;
@@ -32,6 +33,11 @@ impl Service {
                 .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
             if let Some(at) = self.engine.continuity().restored_at() {
                 call.note_restore(at);
+            }
+            if let Some(saved) = &call.timeline
+                && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
+            {
+                call.uncertain_since.get_or_insert(call.updated_at);
             }
             let Some(pending) = call.pending.take() else { return Ok(call) };
             Box::pin(self.append_pending(&mut call, pending)).await?;
@@ -77,6 +83,14 @@ impl Service {
         // A slow clock must not make the change look older than a restore.
         call.updated_at = self.engine.continuity().restored_at().map_or(self.now(), |at| at.max(self.now()));
         call.revision += 1;
+        if call.is_native() || !matches!(call.state, CallState::Waiting | CallState::Failed) {
+            call.timeline = None;
+        } else if call.timeline.is_none() {
+            call.timeline = timeline(&self.engine)
+                .await?
+                .filter(|current| !current.is_synchronous)
+                .map(|current| current.id);
+        }
         let is_saved = calls::save(&self.engine, call, job).await?;
         if !call.state.is_open() && call.pending.is_none() {
             self.ended.send(call.id).ok();

@@ -26,7 +26,10 @@ pub struct Action {
 }
 
 /// The actions that a rewind must not undo.
-const RESTRICTIONS: [&str; 7] = [
+const RESTRICTIONS: [&str; 10] = [
+    "action.deleted",
+    "action.set",
+    "action.settings_changed",
     "agent_key.changed",
     "agent_key.revoked",
     "agent_key.rotated",

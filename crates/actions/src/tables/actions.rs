@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Bind, decode, read, write};
+use super::access::{Access, AccessRecord};
+use super::{Bind, decode, read};
 use crate::definition::Definition;
 
 pub(crate) const CHANGES: ChangeKind = ChangeKind::new("named_actions");
@@ -89,6 +90,15 @@ pub(crate) async fn are_used(engine: &Engine) -> Result<bool, StoreError> {
 
 /// Returns false if the organization has [`ACTIONS_MAX`] others.
 pub(crate) async fn put(engine: &Engine, action: &StoredAction) -> Result<bool, StoreError> {
+    let access = Access::Defined { hash: action.hash, callers: action.definition.callers.clone() };
+    put_as(engine, action, AccessRecord::new(action.tenant_id, &action.name, access)).await
+}
+
+pub(crate) async fn put_as(
+    engine: &Engine,
+    action: &StoredAction,
+    record: AccessRecord,
+) -> Result<bool, StoreError> {
     const SQL: &str = "INSERT INTO named_actions SELECT $1, $2, $3, $4, $5
         WHERE (SELECT count(*) FROM named_actions WHERE tenant_id = $2 AND action_id <> $1) < $6
         ON CONFLICT (action_id) DO UPDATE SET version_id = $3, details = $4, sealed = $5 RETURNING ''";
@@ -100,16 +110,16 @@ pub(crate) async fn put(engine: &Engine, action: &StoredAction) -> Result<bool, 
         Bind::Bytes(action.sealed.clone()),
         Bind::Number(ACTIONS_MAX),
     ]);
-    change(engine, SQL, binds).await
+    record.save_with(engine, SQL, binds).await
 }
 
 pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: &str) -> Result<bool, StoreError> {
-    change(
-        engine,
-        "DELETE FROM named_actions WHERE action_id = $1 RETURNING ''",
-        vec![Bind::Id(action_id(tenant_id, name))],
-    )
-    .await
+    delete_as(engine, AccessRecord::new(tenant_id, name, Access::Deleted)).await
+}
+
+pub(crate) async fn delete_as(engine: &Engine, record: AccessRecord) -> Result<bool, StoreError> {
+    let binds = vec![Bind::Id(action_id(record.tenant_id, &record.name))];
+    record.save_with(engine, "DELETE FROM named_actions WHERE action_id = $1 RETURNING ''", binds).await
 }
 
 pub(crate) fn sealed_secrets(key: RotatingKey) -> SealedColumn {
@@ -138,14 +148,6 @@ async fn select(engine: &Engine, column: &str, id: Uuid) -> Result<Vec<StoredAct
     )
     .await?;
     rows.iter().map(|row| Ok(StoredAction { sealed: row.1.clone(), ..decode(row)? })).collect()
-}
-
-async fn change(engine: &Engine, sql: &'static str, binds: Vec<Bind>) -> Result<bool, StoreError> {
-    let changed = engine.transact(move |tx| {
-        tx.raise(CHANGES);
-        Box::pin(write(tx, sql, binds))
-    });
-    changed.await
 }
 
 /// The number of actions, for the doctor.

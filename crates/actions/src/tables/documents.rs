@@ -5,6 +5,7 @@ use bowline_types::TenantId;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::access::{Access, AccessRecord};
 use super::{Bind, decode, read, write};
 
 pub(crate) const SETTINGS: &str = "action_settings";
@@ -44,5 +45,9 @@ pub(crate) async fn set(
              ON CONFLICT (tenant_id, kind, name) DO UPDATE SET details = $4 RETURNING ''"
         }
     };
+    if let (SETTINGS, Some(settings)) = (kind, &document) {
+        let access = Access::InlineContractCalls(settings["inline_contract_calls"] == true);
+        return AccessRecord::new(tenant_id, name, access).save_with(engine, sql, binds).await;
+    }
     Ok(engine.transact(move |tx| Box::pin(write(tx, sql, binds))).await? || document.is_none())
 }

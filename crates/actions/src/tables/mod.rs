@@ -2,6 +2,7 @@
 //!
 //! Nothing is cached, so a change takes effect at once in every process. Both engines accept every statement.
 
+pub(crate) mod access;
 pub(crate) mod actions;
 pub(crate) mod calls;
 pub(crate) mod documents;
@@ -38,11 +39,14 @@ async fn read(engine: &Engine, sql: impl Into<String>, binds: Vec<Bind>) -> Resu
 
 /// Returns whether the statement returned a row.
 async fn write(tx: &mut Tx<'_>, sql: &str, binds: Vec<Bind>) -> Result<bool, Failure> {
-    let rows = match tx.connection() {
+    Ok(!query(tx, sql, binds).await?.is_empty())
+}
+
+async fn query(tx: &mut Tx<'_>, sql: &str, binds: Vec<Bind>) -> Result<Vec<Row>, Failure> {
+    Ok(match tx.connection() {
         TxConnection::Sqlite(connection) => on_sqlite(connection, sql, binds)?,
         TxConnection::Postgres(connection) => on_postgres(connection, sql.to_owned(), binds).await?,
-    };
-    Ok(!rows.is_empty())
+    })
 }
 
 fn decode<T: DeserializeOwned>((details, _): &Row) -> Result<T, StoreError> {

@@ -349,8 +349,10 @@ impl Shift {
 
 /// Whether `doctor` warns only about what other tests on this machine can cause.
 fn warns_only_of_load(output: &str) -> bool {
-    let checks: Vec<_> = output.lines().filter_map(|line| line.strip_prefix("warn ")?.split_whitespace().next()).collect();
-    !checks.is_empty() && checks.iter().all(|check| ["ingest_latency", "db_pool", "db_connections"].contains(check))
+    let checks: Vec<_> =
+        output.lines().filter_map(|line| line.strip_prefix("warn ")?.split_whitespace().next()).collect();
+    !checks.is_empty()
+        && checks.iter().all(|check| ["ingest_latency", "db_pool", "db_connections"].contains(check))
 }
 
 /// Whether no `<word>` is left.

@@ -19,7 +19,9 @@ pub use self::epochs::Epoch;
 pub use self::gate::Gate;
 pub use self::ledger::Ledger;
 pub use self::marks::Mark;
-pub use self::server::{EpochLock, Replication, Server, ServerIdentity, lock, replication, server};
+pub use self::server::{
+    EpochLock, Replication, Server, ServerIdentity, Timeline, lock, replication, server, timeline,
+};
 use crate::{ChangeKind, Engine, LineStore};
 
 /// The migration that creates the tables.

@@ -40,6 +40,15 @@ pub struct Replication {
     pub is_synchronous: bool,
 }
 
+/// The history that a primary writes. A promotion starts another one.
+#[derive(Debug, Clone)]
+pub struct Timeline {
+    /// PostgreSQL's timeline ID.
+    pub id: String,
+    /// Whether commits wait for a standby, so that a failover loses none.
+    pub is_synchronous: bool,
+}
+
 /// Held until it is dropped.
 #[derive(Debug)]
 pub struct EpochLock {
@@ -88,6 +97,20 @@ pub async fn server(engine: &Engine) -> Result<Server, StoreError> {
         }
     }
     Ok(Server { identity: ServerIdentity { tables, wal }, is_standby, is_loading })
+}
+
+/// Reads the timeline; `None` on SQLite, on a standby, and if the server hides it.
+pub async fn timeline(engine: &Engine) -> Result<Option<Timeline>, StoreError> {
+    let Engine::Postgres(store) = engine else { return Ok(None) };
+    if engine.continuity().lacks_timeline.load(Ordering::Relaxed) {
+        return Ok(None);
+    }
+    let sql = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8),
+             current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') <> 'local'
+         WHERE NOT pg_is_in_recovery()";
+    let row =
+        sqlx::query_as(sql).fetch_optional(store.connections()?).await.map_err(|error| refuse(&error))?;
+    Ok(row.map(|(id, is_synchronous)| Timeline { id, is_synchronous }))
 }
 
 /// Reads a primary's replication settings; `None` on SQLite.

@@ -9,6 +9,7 @@ from organization import JOURNAL, action, trigger
 from receiver import LOST
 
 from episodes.reorgs import indexed_chain, on_log
+from episodes.rewinds import commit_mode, detach_standby, doctor, replace_standby, switch_servers
 from episodes.stories import APPROVE, REJECT, REQUESTS, WORKFLOW, decide, sign_in
 
 OPEN = ("awaiting_approval", "waiting", "running")
@@ -240,18 +241,78 @@ def episode_alone_a_crash_or_restore_sends_no_call_twice(org):
     sent(keyed, 1)
 
 
+def episode_alone_a_restore_permits_no_removed_caller(org):
+    receiver, (caller, own) = org.receiver(), writer(org)
+    names = ("narrowed", "deleted", "redefined", "unchanged")
+    for name in names:
+        define(org, receiver, name)
+    org.site.back_up()
+    define(org, receiver, "narrowed", callers=[caller, "agent:new"])
+    org.api("DELETE", "actions/deleted")
+    define(org, receiver, "redefined", approval=REVIEW)
+    org.api("PUT", "action-settings", {"inline_contract_calls": False})
+    org.site.restore()
+    statuses = [submit(org, 1, {"amount": 1}, name)[0] for name in names]
+    check(statuses == [403, 404, 403, 200], f"{names} respond with {statuses}")
+    check(org.api("GET", "actions/narrowed")["data"]["callers"] == [caller], "a restore carried a grant")
+    check(not org.api("GET", "action-settings")["data"]["inline_contract_calls"], "inline calls are back")
+    org.api("PUT", "action-settings", {"inline_contract_calls": True})
+    define(org, receiver, "redefined", idempotent=True)
+    yield
+    ends(org, call(org, 2, "redefined", own), "succeeded")
+
+
+def episode_alone_a_failover_that_loses_an_attempt_does_not_repeat_it(org):
+    site, receiver = org.site, org.receiver(deduplicates=False)
+    define(org, receiver)
+    commit_mode(site.database, "local")
+    until("asynchronous commits", lambda: doctor(site, "replication") == "warn")
+    receiver.script = [402]
+    declined = ends(org, call(org, 1), "failed")
+    commit_mode(site.database, "on")
+    until("synchronous commits", lambda: doctor(site, "replication") == "ok")
+    org.emit("note")
+    detach_standby(site)
+    receiver.gate.clear()
+    org.api("POST", f"calls/{declined['id']}/retry", {})
+    until("the second attempt", lambda: len(receiver.requests) == 2)
+    for node in site.nodes:
+        node.kill()
+    receiver.gate.set()
+    switch_servers(site.database)
+    commit_mode(site.database, "local")
+    site.database.run("pg_ctl", site.database.primary, "promote", "-w")
+    for node in site.nodes:
+        node.start()
+    replace_standby(site)
+    org.api("POST", f"calls/{declined['id']}/retry", {})
+    ends(org, declined, "unknown")
+    yield
+    sent(receiver, 1)
+
+
+episode_alone_a_failover_that_loses_an_attempt_does_not_repeat_it.topologies = ("postgres-cluster",)
+
+
 def episode_alone_a_call_awaits_finality(org):
-    receiver = org.receiver()
+    receiver, inline = org.receiver(), org.receiver()
     define(org, receiver, callers=["trigger:log"], idempotent=True)
     with indexed_chain(org) as anvil:
-        org.apply(
-            triggers=[on_log(anvil, action("named", action="refund", arguments={"amount": "{{ amount | int }}"}))]
-        )
+        payment = action("call_contract", contract="acc://shop.acme", entry="pay")
+        early = org.api("POST", "triggers", on_log(anvil, payment))["data"]
+        check("await_finality" in str(early.get("warnings")), f"an early payment has no warning: {early}")
+        check(doctor(org.site, "payment_finality") == "warn", "the doctor ignores an early payment")
+        org.api("DELETE", f"triggers/{early['id']}")
+        named = action("named", action="refund", arguments={"amount": "{{ amount | int }}"})
+        org.apply(triggers=[on_log(anvil, named, action("rest", url=inline.url, await_finality=True))])
         anvil.send(0, [1, 1])
         until("two calls that wait", lambda: str(org.api("GET", "calls")).count("NOT_FINAL") == 2)
+        until("four jobs that wait", lambda: sum("NOT_FINAL" in str(job) for job in org.deliveries("waiting")) == 4)
         anvil.reorganize((1, [2, 2]))
         anvil.call("anvil_mine", hex(70))
         yield
         expected = ["failed", "failed", "succeeded", "succeeded"]
         until("the calls to end", lambda: sorted(one["state"] for one in org.api("GET", "calls")["data"]) == expected)
+        org.drain()
     sent(receiver, 2, 2)
+    sent(inline, "2", "2")

@@ -1,0 +1,69 @@
+//! Carries the restrictions of named actions over a restore.
+//!
+//! An action keeps only the callers that both states permit. One that was redefined keeps none, because the lost change may have
+//! added an approval.
+
+use async_trait::async_trait;
+use bowline_part::CarryOver;
+use bowline_store::StoreError;
+use bowline_store::continuity::{CarriedTable, Entry};
+use serde_json::json;
+
+use crate::definition::Definition;
+use crate::responses::ActionSettings;
+use crate::service::Service;
+use crate::tables::access::{Access, AccessRecord, CARRIED_TABLES};
+use crate::tables::{actions, documents};
+
+#[async_trait]
+impl CarryOver for Service {
+    fn tables(&self) -> &'static [CarriedTable] {
+        CARRIED_TABLES
+    }
+
+    async fn apply(&self, _: &str, entry: &Entry) -> Result<(), StoreError> {
+        let (record, engine) = (entry.parse::<AccessRecord>()?, &self.engine);
+        if !record.is_lost(engine).await? {
+            return Ok(());
+        }
+        match &record.access {
+            Access::InlineContractCalls(true) => Ok(()),
+            Access::InlineContractCalls(false) => {
+                let settings = json!(ActionSettings { inline_contract_calls: false });
+                documents::set(engine, record.tenant_id, (documents::SETTINGS, ""), Some(settings))
+                    .await
+                    .map(drop)
+            }
+            Access::Deleted => actions::delete_as(engine, record).await.map(drop),
+            Access::Defined { hash, callers } => {
+                let Some(mut action) = actions::get(engine, record.tenant_id, &record.name).await? else {
+                    return Ok(());
+                };
+                if action.hash == *hash {
+                    action.definition.callers = common_callers(&action.definition, callers);
+                } else {
+                    action.definition.callers.clear();
+                    tracing::warn!(
+                        component = "actions", tenant_id = %record.tenant_id, action = record.name,
+                        "A restore undid a change of this action; it has no callers until it is applied again"
+                    );
+                }
+                actions::put_as(engine, &action, record).await.map(drop)
+            }
+        }
+    }
+}
+
+/// Either list can have a wildcard that covers entries of the other.
+fn common_callers(restored: &Definition, callers: &[String]) -> Vec<String> {
+    let later = Definition { callers: callers.to_vec(), ..restored.clone() };
+    let mut common = Vec::new();
+    for caller in callers.iter().chain(&restored.callers) {
+        if [restored, &later].iter().all(|one| one.callers.contains(caller) || one.permits(caller))
+            && !common.contains(caller)
+        {
+            common.push(caller.clone());
+        }
+    }
+    common
+}

@@ -1,0 +1,92 @@
+//! What the latest change of each action, and of the settings, permits. A restore carries these records over.
+//!
+//! A record changes in the same transaction as its subject, and outlives a deleted action.
+
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_store::{Engine, StoreError};
+use bowline_types::TenantId;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::actions::CHANGES;
+use super::{Bind, Row, decode, query, read, write};
+
+const ALL: &str = "SELECT details FROM organization_documents WHERE kind = 'action_access'";
+const ONE: &str = "SELECT details FROM organization_documents WHERE tenant_id = $1 AND kind = 'action_access' AND name = $2";
+
+pub(crate) const CARRIED_TABLES: &[CarriedTable] = &[CarriedTable {
+    kind: "action_access",
+    since: 89,
+    changes: CHANGES,
+    sqlite: ALL,
+    postgres: ALL,
+    entry: |row| {
+        let record: AccessRecord = serde_json::from_str(row)?;
+        Ok(Entry::new(format!("{}/{}", record.tenant_id, record.name), record.version, record))
+    },
+}];
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AccessRecord {
+    pub(crate) tenant_id: TenantId,
+    /// Empty for the settings.
+    pub(crate) name: String,
+    /// The time in microseconds. It grows even if a clock is slow.
+    pub(crate) version: i64,
+    pub(crate) access: Access,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Access {
+    Defined { hash: Hash, callers: Vec<String> },
+    Deleted,
+    InlineContractCalls(bool),
+}
+
+impl AccessRecord {
+    pub(super) fn new(tenant_id: TenantId, name: &str, access: Access) -> Self {
+        Self { tenant_id, name: name.to_owned(), version: SystemClock.now().micros(), access }
+    }
+
+    /// Runs the statement that changes the subject, and stores this record if it returned a row.
+    pub(super) async fn save_with(
+        mut self,
+        engine: &Engine,
+        sql: &'static str,
+        binds: Vec<Bind>,
+    ) -> Result<bool, StoreError> {
+        const UPSERT: &str = "INSERT INTO organization_documents VALUES ($1, 'action_access', $2, $3)
+            ON CONFLICT (tenant_id, kind, name) DO UPDATE SET details = $3";
+        let saved = engine.transact(move |tx| {
+            Box::pin(async move {
+                // The subject's row lock orders concurrent changes.
+                if !write(tx, sql, binds).await? {
+                    return Ok(false);
+                }
+                self.version = self.version.max(version(&query(tx, ONE, self.key()).await?)? + 1);
+                let mut binds = self.key();
+                binds.push(Bind::Text(json!(self).to_string()));
+                write(tx, UPSERT, binds).await?;
+                tx.raise(CHANGES);
+                Ok(true)
+            })
+        });
+        saved.await
+    }
+
+    /// Whether the database lacks this change.
+    pub(crate) async fn is_lost(&self, engine: &Engine) -> Result<bool, StoreError> {
+        Ok(version(&read(engine, ONE, self.key()).await?)? < self.version)
+    }
+
+    fn key(&self) -> Vec<Bind> {
+        vec![Bind::Id(self.tenant_id.uuid()), Bind::Text(self.name.clone())]
+    }
+}
+
+fn version(rows: &[Row]) -> Result<i64, StoreError> {
+    rows.first().map_or(Ok(0), |row| Ok(decode::<AccessRecord>(row)?.version))
+}
