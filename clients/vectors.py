@@ -1,4 +1,4 @@
-"""Computes `vectors.json` from the written rules: docs/signing.md and docs/wire.md.
+"""Computes `vectors.json` from the written rules: docs/reference/signing.md and docs/reference/wire.md.
 
 It shares no code with the clients or the node, so that a mistake in one of them can't hide in the vectors. Run it as
 `python3 vectors.py > vectors.json`; it needs `cryptography`. The result is the same each time.

@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has stopped signing events'
           cause: 'The database has lost acknowledged events, as after a failover to an asynchronous standby.'
-          fix: 'bowline doctor; then docs/rewinds.md'
+          fix: 'bowline doctor; then docs/operations/backups.md'
       - alert: BackupOverdue
         expr: max(bowline_backup_overdue) == 1
         for: 2h

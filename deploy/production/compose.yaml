@@ -1,5 +1,5 @@
 # The production deployment: three identical members on an external, synchronously replicated PostgreSQL.
-# docs/deployment.md has the steps.
+# docs/operations/deployment.md has the steps.
 name: bowline-production
 
 x-environment: &environment

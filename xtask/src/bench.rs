@@ -103,7 +103,7 @@ pub(crate) struct Options {
     #[arg(long)]
     quick: bool,
 
-    /// Put the results into FILE instead of docs/benchmarks.md
+    /// Put the results into FILE instead of docs/reference/benchmarks.md
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 
@@ -138,7 +138,7 @@ impl Options {
     }
 }
 
-const DEFAULT_OUTPUT: &str = "docs/benchmarks.md";
+const DEFAULT_OUTPUT: &str = "docs/reference/benchmarks.md";
 const ADMIN_API_KEY: &str = "bench_admin_key";
 const FULL: Timing = Timing { seconds: 8, warmup_secs: 2 };
 const QUICK: Timing = Timing { seconds: 2, warmup_secs: 1 };

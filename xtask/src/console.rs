@@ -23,7 +23,7 @@ pub(crate) struct Options {
     #[arg(long, groups = ["job", "with_node"])]
     types: bool,
 
-    /// Take the pictures of `docs/console.md`
+    /// Take the pictures of `docs/guides/console.md`
     #[arg(long, groups = ["job", "with_node"])]
     pictures: bool,
 

@@ -52,7 +52,7 @@ const REGISTRATIONS: &[(&str, &str)] = &[
     ),
     ("xtask/src/tidy/edges.rs", "            CENSUS,\n"),
     (
-        "docs/rights.md",
+        "docs/reference/rights.md",
         "| `GET /api/v1/census` | 401 | 501 | 501 | 403 | 403 | 501 | 403 | 501 |\n\
          | `POST /api/v1/census/rebuild` | 401 | 403 | 403 | 403 | 403 | 403 | 403 | 501 |\n",
     ),
@@ -96,7 +96,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         println!("{}", path.display());
     }
     let name = &options.name;
-    eprintln!("next: `cargo xtask test -- -p bowline-{name}`, and docs/adding-a-subsystem.md");
+    eprintln!("next: `cargo xtask test -- -p bowline-{name}`, and docs/development/adding-a-subsystem.md");
     Ok(formatted.success())
 }
 
@@ -180,7 +180,7 @@ pub(crate) fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
 mod tests {
     use super::*;
 
-    /// The measure of docs/adding-a-subsystem.md: a crate, the node's list and settings, commands, the two lists, and its
+    /// The measure of docs/development/adding-a-subsystem.md: a crate, the node's list and settings, commands, the two lists, and its
     /// routes' rights.
     #[test]
     fn a_new_subsystem_touches_no_more_than_the_measure_says() {
@@ -198,7 +198,7 @@ mod tests {
             "crates/node/Cargo.toml",
             "crates/node/src/config/mod.rs",
             "crates/node/src/parts.rs",
-            "docs/rights.md",
+            "docs/reference/rights.md",
             "xtask/src/tidy/edges.rs",
         ];
         assert_eq!(shared, measure);

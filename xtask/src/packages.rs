@@ -17,7 +17,11 @@ pub(crate) fn program(name: &str) -> Result<PathBuf> {
 pub(crate) fn program_of(package: &str, name: &str) -> Result<PathBuf> {
     // Debian installs some servers outside the PATH of ordinary users.
     let find = || on_path(name).or_else(|| existing(&format!("/usr/sbin/{name}")));
-    find_or_install(find, package, &format!("install `{name}`; docs/testing.md lists the versions"))
+    find_or_install(
+        find,
+        package,
+        &format!("install `{name}`; docs/development/testing.md lists the versions"),
+    )
 }
 
 /// The program `redis-server`, with `redis-cli` on the PATH.

@@ -16,7 +16,7 @@ use crate::contracts::Rustc;
 use crate::packages;
 use crate::workspace::Workspace;
 
-const DOCUMENTS: [&str; 2] = ["docs/writing-agents.md", "xtask/src/toolchains/programs.md"];
+const DOCUMENTS: [&str; 2] = ["docs/guides/writing-agents.md", "xtask/src/toolchains/programs.md"];
 const GO_PACKAGE: &str = "go-nocgo=1.26.3";
 
 /// The languages of `bowline agent create`, each with its source file.

@@ -1,4 +1,4 @@
-// Encrypts and decrypts payloads in the VES-ENC-1 format (docs/encryption.md).
+// Encrypts and decrypts payloads in the VES-ENC-1 format (docs/guides/encryption.md).
 //
 // This is a separate entry point, `bowline-ves/encryption`, so that other bundles do not include HPKE. It needs X25519 in WebCrypto.
 

@@ -1,4 +1,4 @@
-// Signed events: an agent's key, the bytes that it signs, and the check of a signature (docs/signing.md).
+// Signed events: an agent's key, the bytes that it signs, and the check of a signature (docs/reference/signing.md).
 //
 // Nothing here touches a network or a disk. SHA-256 comes from @noble/hashes, Ed25519 from the platform's WebCrypto. Where that
 // is missing, as on a page that came over plain http, @noble/ed25519 checks signatures.

@@ -1,4 +1,4 @@
-// The structure of encrypted payloads as StateSet's clients write them (docs/signing.md).
+// The structure of encrypted payloads as StateSet's clients write them (docs/reference/signing.md).
 //
 // The cipher hash does not bind algorithm names or the CLI's copies of the wrapped keys, so they must have the one valid value.
 

@@ -1,4 +1,4 @@
-// Takes the pictures of `docs/console.md`, at 1440 and at 380 pixels.
+// Takes the pictures of `docs/guides/console.md`, at 1440 and at 380 pixels.
 
 import { writeFileSync } from "node:fs";
 import { button, open, openBrowser, signIn, told } from "../browser";
@@ -12,7 +12,7 @@ export default async function (): Promise<void> {
     await open(page, place);
     await prepare?.();
     const { data } = await devTools.send("Page.captureScreenshot", { format: "webp", quality: 60 });
-    writeFileSync(new URL(`../../../docs/console/${name}.webp`, import.meta.url), Buffer.from(data, "base64"));
+    writeFileSync(new URL(`../../../docs/guides/console/${name}.webp`, import.meta.url), Buffer.from(data, "base64"));
   };
   try {
     await signIn(page, site.url);

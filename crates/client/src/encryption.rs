@@ -1,4 +1,4 @@
-//! Encrypts and decrypts payloads in the VES-ENC-1 format (docs/encryption.md).
+//! Encrypts and decrypts payloads in the VES-ENC-1 format (docs/guides/encryption.md).
 //!
 //! A random AES-256-GCM key encrypts the salted payload, and HPKE (RFC 9180) wraps that key for each recipient. Decryption
 //! checks both payload hashes but not the signature, which needs the author's key: use `bowline_ves::verify` for that.

@@ -203,7 +203,7 @@ fn replicas(status: &Status) -> Finding {
     if let Some(problem) = damage.find(|problem| problem.starts_with(LOST_WRITES)) {
         return Finding::fail(
             problem,
-            "a rebuild discards those writes; see Reverted members in docs/cluster.md first",
+            "a rebuild discards those writes; see Reverted members in docs/guides/cluster.md first",
         );
     }
     if let Some(nodes) = named(status, |member| member.damage.is_some()) {

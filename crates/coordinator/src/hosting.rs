@@ -62,7 +62,7 @@ impl Host {
             .map_or_else(|| format!("the cluster {id}"), |node| format!("the node at {node}"));
         format!(
             "{host} hosts the agents of this database; to run agents on several nodes, join them to one cluster \
-             (docs/cluster.md), or set `cluster.replaces` to {id} to replace that host"
+             (docs/guides/cluster.md), or set `cluster.replaces` to {id} to replace that host"
         )
     }
 }

@@ -1,4 +1,4 @@
-"""Replays approval records as docs/proof-formats.md specifies, without any code of the node.
+"""Replays approval records as docs/reference/proof-formats.md specifies, without any code of the node.
 
 It decides what the vectors expect. It assumes well-formed records and leaves signatures to its caller.
 """

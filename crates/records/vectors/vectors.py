@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Computes vectors.json from docs/proof-formats.md, without any code of the node.
+"""Computes vectors.json from docs/reference/proof-formats.md, without any code of the node.
 
 Run `python3 vectors.py > vectors.json`; it needs only Python 3.10. `--random COUNT` prints seeded random histories instead.
 """

@@ -7,7 +7,7 @@
 //! may be there, since nothing of what it writes is theirs, and are applied by a binary that has the subsystem.
 //!
 //! The exception to that refusal is a migration whose name ends in `_min_N`: every binary that knows schema version N can still
-//! use the database. The name is stored with the migration, so an older binary can read it. See `docs/upgrading.md`.
+//! use the database. The name is stored with the migration, so an older binary can read it. See `docs/operations/upgrading.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Encrypted payloads in the form that StateSet's client library writes (docs/signing.md).
+//! Encrypted payloads in the form that StateSet's client library writes (docs/reference/signing.md).
 //!
 //! The cipher hash binds the recipients' canonical JSON but not the algorithm names, so those are fixed per version. StateSet's
 //! CLI also repeats the wrapped keys under other names; a copy is accepted only if it equals the hashed original.

@@ -17,7 +17,7 @@ backup:
   # An existing ReadWriteMany volume claim.
   claimName: ""
 
-# Merged over files/bowline.yaml; see docs/settings.md.
+# Merged over files/bowline.yaml; see docs/reference/generated/settings.md.
 settings: {}
 
 storage:

@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn a_missing_file_is_made_with_a_title() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("docs/benchmarks.md");
+        let path = folder.path().join("docs/reference/benchmarks.md");
         write(&path, "ingest", &format!("{BEGIN}\none\n{END}")).unwrap();
         write(&path, "ingest", &format!("{BEGIN}\ntwo\n{END}")).unwrap();
         let text = fs::read_to_string(&path).unwrap();

@@ -75,7 +75,7 @@ impl Selection {
             let relative =
                 absolute.strip_prefix(root).with_context(|| format!("{name} is outside the repository"))?;
             sources.push(Source::at(root, relative)?.with_context(|| {
-                format!("no check applies to {name}; name individual files (see docs/testing.md)")
+                format!("no check applies to {name}; name individual files (see docs/development/testing.md)")
             })?);
         }
         Ok(Selection { sources, stale_exemptions: Vec::new() })

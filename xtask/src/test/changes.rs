@@ -58,7 +58,7 @@ mod tests {
                 Ok("rdeps(=bowline-wasm-oracle)"),
             ),
             ("crates/wasm/Cargo.toml", Ok("rdeps(=bowline-wasm) | rdeps(=xtask)")),
-            ("crates/wasm/src/lib.rs docs/tutorial.md", Err("docs/tutorial.md")),
+            ("crates/wasm/src/lib.rs docs/introduction/tutorial.md", Err("docs/introduction/tutorial.md")),
         ] {
             let files: Vec<_> = files.split(' ').map(str::to_owned).collect();
             assert_eq!(select(&metadata, &files), expected.map(str::to_owned));

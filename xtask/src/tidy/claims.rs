@@ -8,7 +8,7 @@
 use super::tree::{SourceFile, Tree};
 use super::{Finding, Repo};
 
-const CLAIMING: [&str; 2] = ["docs/promises.md", "docs/runbooks/coverage.md"];
+const CLAIMING: [&str; 2] = ["docs/reference/promises.md", "docs/runbooks/coverage.md"];
 /// Cells that excuse a row from naming a test.
 const EXCUSES: [&str; 2] = ["documentation", "not there yet"];
 

@@ -1,13 +1,13 @@
 //! The glossary names only code that exists, so that a rename or a move reaches it.
 //!
-//! In each table row of `docs/glossary.md` a text between backticks is a name of the code: `crate::Name` must occur in
+//! In each table row of `docs/introduction/glossary.md` a text between backticks is a name of the code: `crate::Name` must occur in
 //! that crate, and a name without a crate in any. It must be a whole word on a line that is no comment. Whether the
 //! meaning beside it is right is for its reader to judge.
 
 use super::tree::{SourceFile, Tree};
 use super::{Finding, Repo};
 
-const GLOSSARY: &str = "docs/glossary.md";
+const GLOSSARY: &str = "docs/introduction/glossary.md";
 
 /// Every name in the glossary's tables occurs in the code.
 pub(super) fn names(repo: &Repo) -> Vec<Finding> {

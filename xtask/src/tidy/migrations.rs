@@ -67,7 +67,7 @@ fn check_compatibility(path: &str, sql: &str) -> Option<Finding> {
             path,
             1,
             fault,
-            "make it compatible and rename it; see docs/adding-a-subsystem.md",
+            "make it compatible and rename it; see docs/development/adding-a-subsystem.md",
         ));
     }
     let code = sql.lines().filter_map(|line| line.split("--").next());

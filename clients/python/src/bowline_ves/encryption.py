@@ -1,4 +1,4 @@
-"""Encrypts and decrypts payloads in the VES-ENC-1 format (docs/encryption.md).
+"""Encrypts and decrypts payloads in the VES-ENC-1 format (docs/guides/encryption.md).
 
 The package does not import this module, because only encryption needs a `cryptography` release with HPKE.
 """

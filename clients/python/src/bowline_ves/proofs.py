@@ -1,4 +1,4 @@
-"""What a sequencer signs and commits to: receipts, inclusion proofs, commitments (docs/wire.md).
+"""What a sequencer signs and commits to: receipts, inclusion proofs, commitments (docs/reference/wire.md).
 
 Each function takes the JSON object as the API gives it, and raises `VerificationError` if it doesn't hold.
 """

@@ -1,4 +1,4 @@
-"""Signed events: an agent's key, the bytes that it signs, and the check of a signature (docs/signing.md).
+"""Signed events: an agent's key, the bytes that it signs, and the check of a signature (docs/reference/signing.md).
 
 Nothing here touches a network or a disk. The secret key is in no `repr`.
 """

@@ -1,4 +1,4 @@
-"""Encodes and signs transactions of the contract chain, as specified in docs/transactions.md.
+"""Encodes and signs transactions of the contract chain, as specified in docs/reference/transactions.md.
 
 Nothing here touches a network. The node validates addresses and size limits.
 """

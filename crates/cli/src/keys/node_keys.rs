@@ -15,7 +15,9 @@ pub(super) const SECRETS: &[&str] = &["api", "v1", "secrets-key", "rotate"];
 
 /// The options of both commands.
 #[derive(Debug, Args)]
-#[command(after_help = "Repeat the command to resume an interrupted rotation. See docs/key-rotation.md.")]
+#[command(
+    after_help = "Repeat the command to resume an interrupted rotation. See docs/operations/key-rotation.md."
+)]
 pub(crate) struct Options {
     /// Retire the previous key, once you have saved DATA/rotated.key
     #[arg(long)]

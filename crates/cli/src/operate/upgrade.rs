@@ -186,7 +186,7 @@ fn rollback_failure(to: Release, error: RollbackError) -> Failure {
             }
             (
                 "FEATURES_USED",
-                "stay on this release, or restore a backup from before the upgrade, which loses all later writes; see docs/upgrading.md",
+                "stay on this release, or restore a backup from before the upgrade, which loses all later writes; see docs/operations/upgrading.md",
             )
         }
         RollbackError::NodesConnected(_) => ("NODES_CONNECTED", "stop them, then repeat the command"),

@@ -312,7 +312,7 @@ pub(crate) async fn the_documented_template_routes_by_manager_department_and_amo
     let (_, sales) = member("sales", &["BUDGET_OWNER"], json!({"department": "Sales"})).await;
     let (_, legal) = member("legal", &["BUDGET_OWNER", "FINANCE"], json!({"department": "Legal"})).await;
     let (_, finance) = hire(office, "finance", &["FINANCE"]).await;
-    let yaml = include_str!("../../../../docs/workflows.md")
+    let yaml = include_str!("../../../../docs/guides/workflows.md")
         .split("```yaml\n")
         .nth(1)
         .unwrap()

@@ -32,7 +32,7 @@ export const batch: Schemas["IngestRequest"] = { agentId: "a", events: [] };
 export const misspelt: Schemas["IngestRequest"] = { agentId: "a", event: [] };
 "#;
 
-/// The settings of `openapi-python-client`, which are in `docs/api.md`, too.
+/// The settings of `openapi-python-client`, which are in `docs/reference/api.md`, too.
 const PYTHON_CLIENT: &str =
     "content_type_overrides:\n  application/x-ndjson: application/octet-stream\npost_hooks: []\n";
 

@@ -1,4 +1,4 @@
-//! The table of `docs/rights.md`: every route, asked with each kind of credential, answers with the status that stands there.
+//! The table of `docs/reference/rights.md`: every route, asked with each kind of credential, answers with the status that stands there.
 //!
 //! The routes are those of the node's own description. One without a row fails, and so does a row without a route. Each
 //! credential gets a tenant of its own, so that what one of them changes or deletes is there for the next.
@@ -19,7 +19,7 @@ use crate::triggers_api::TO_THIS_MACHINE;
 
 const JWT_SECRET: &str = "a secret of at least thirty-two bytes";
 
-const TABLE: &str = include_str!("../../../../docs/rights.md");
+const TABLE: &str = include_str!("../../../../docs/reference/rights.md");
 
 /// The table's columns.
 const CREDENTIALS: [&str; 8] =
@@ -381,7 +381,7 @@ pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: 
     let row = |(route, cells): (&String, &Vec<String>)| format!("| `{route}` | {} |", cells.join(" | "));
     let wrong: Vec<String> =
         found.iter().filter(|(route, cells)| table.get(*route) != Some(*cells)).map(row).collect();
-    assert!(wrong.is_empty(), "docs/rights.md does not say so:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "docs/reference/rights.md does not say so:\n{}", wrong.join("\n"));
     let expected = |column: &str, route: &String| {
         let at = CREDENTIALS.iter().position(|known| *known == column).unwrap();
         table[route][at].clone()
@@ -390,7 +390,7 @@ pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: 
         of_tokens.iter().filter(|(column, route, status)| expected(column, route) != *status).collect();
     assert!(other.is_empty(), "tokens have other rights than keys: {other:#?}");
     let gone: Vec<&String> = table.keys().filter(|route| !found.contains_key(*route)).collect();
-    assert!(gone.is_empty(), "docs/rights.md has routes that the node does not have: {gone:?}");
+    assert!(gone.is_empty(), "docs/reference/rights.md has routes that the node does not have: {gone:?}");
 }
 
 /// JSON-RPC refuses a call within an answer of 200, so the table can't show this right.

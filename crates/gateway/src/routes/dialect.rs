@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 
 use crate::state::Api;
 
-/// The API that a caller expects; see docs/stateset.md.
+/// The API that a caller expects; see docs/reference/stateset.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     Bowline,

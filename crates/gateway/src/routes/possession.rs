@@ -66,7 +66,7 @@ impl NewKey<'_> {
 }
 
 /// The signed text of a proof with a time.
-const BOUND: &str = "SHA-256(\"BOWLINE_POP_V2\" ‖ purpose ‖ tenant ‖ agent ‖ key id ‖ proofTime ‖ publicKey), as specified in docs/wire.md";
+const BOUND: &str = "SHA-256(\"BOWLINE_POP_V2\" ‖ purpose ‖ tenant ‖ agent ‖ key id ‖ proofTime ‖ publicKey), as specified in docs/reference/wire.md";
 
 /// The signed text of a proof without a time.
 const PLAIN: &str = "SHA-256(\"VES_POP_V1\" ‖ publicKey)";

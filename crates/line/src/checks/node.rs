@@ -58,7 +58,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                 ),
                 Some(Obstacle::IncompatibleSchema) => (
                     "the database's schema has changed, and the node cannot use it",
-                    "run the release that matches the schema on this node; see docs/upgrading.md",
+                    "run the release that matches the schema on this node; see docs/operations/upgrading.md",
                 ),
                 Some(Obstacle::DatabaseUnavailable) => (
                     "the node's database does not respond; the node returns 503 and recovers automatically",

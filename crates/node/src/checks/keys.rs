@@ -24,7 +24,9 @@ pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
 fn compare(facts: &Fact<NodeKeys>) -> Finding {
     match facts {
         Ok(keys) if keys.mismatches.is_empty() => Finding::ok("no key differs from the shared ones"),
-        Ok(keys) => Finding::fail(keys.mismatches.join("; "), "see Shared keys in docs/key-rotation.md"),
+        Ok(keys) => {
+            Finding::fail(keys.mismatches.join("; "), "see Shared keys in docs/operations/key-rotation.md")
+        }
         Err(reason) => Finding::skipped(reason),
     }
 }

@@ -47,7 +47,7 @@ fn progress(facts: &Fact<Vec<OverdueFollower>>) -> Finding {
     let names: Vec<&str> = stalled.iter().map(|follower| follower.name.as_str()).collect();
     let finding = Finding::fail(
         format!("no progress on events that have waited for over {OVERDUE_SECS} s: {}", names.join(", ")),
-        "check the log of the process that runs the follower, and restart it if it is frozen; see docs/durability.md",
+        "check the log of the process that runs the follower, and restart it if it is frozen; see docs/operations/durability.md",
     );
     stalled.iter().fold(finding, |finding, follower| {
         finding.held_against(format!("stalled streams of {}", follower.name), follower.streams, 1)

@@ -43,7 +43,7 @@ fn records(facts: &Fact<Scans>) -> Finding {
     let mut finding = if scans.iter().any(|(_, scan)| scan.damaged > 0) {
         Finding::fail(
             "stored records are damaged",
-            "restore a backup, or repair the listed rows; see docs/durability.md",
+            "restore a backup, or repair the listed rows; see docs/operations/durability.md",
         )
     } else if scans.iter().any(|(_, scan)| scan.scanned == u64::from(SAMPLE_ROWS)) {
         Finding::ok(format!("no damage in the first {SAMPLE_ROWS} rows of each table; --deep reads all"))

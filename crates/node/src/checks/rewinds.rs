@@ -58,7 +58,7 @@ fn rewind(facts: &Facts) -> Finding {
             if epoch.sources.is_empty() { ", and later revocations and erasures are unknown" } else { "" };
         Finding::warn(
             format!("a {} at {} may have removed acknowledged data{unknown}", epoch.cause, epoch.at),
-            "follow `After a restore` in docs/backups.md, then run `bowline rewind accept`",
+            "follow `After a restore` in docs/operations/backups.md, then run `bowline rewind accept`",
         )
     } else if let Some(problem) = &status.problem {
         Finding::warn(

@@ -97,7 +97,7 @@ impl Keyring {
             tracing::warn!(
                 component = "node",
                 problem,
-                "A key is not shared; see Shared keys in docs/key-rotation.md"
+                "A key is not shared; see Shared keys in docs/operations/key-rotation.md"
             );
         }
         let (sequencer_id, key) = data.sequencer(&config.sequencer)?;

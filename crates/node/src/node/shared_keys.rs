@@ -111,7 +111,7 @@ impl SharedKeys {
             && shared_records::get(&self.engine, &format!("{PREFIX}{CHAIN_FILE}")).await?.is_some()
         {
             let problem = format!(
-                "{OTHER_SECRET}, so this node cannot decrypt the shared {CHAIN_FILE}; see Shared keys in docs/key-rotation.md"
+                "{OTHER_SECRET}, so this node cannot decrypt the shared {CHAIN_FILE}; see Shared keys in docs/operations/key-rotation.md"
             );
             return Err(ConfigError::Problems(vec![problem]).into());
         }

@@ -1,4 +1,4 @@
-//! `docs/settings.md` has a row for each setting: its default, its variables, and the comment beside it in the code.
+//! `docs/reference/generated/settings.md` has a row for each setting: its default, its variables, and the comment beside it in the code.
 //!
 //! The text before the first table is written by hand. With `BOWLINE_WRITE_SETTINGS=1` the test writes the page instead of
 //! comparing it.
@@ -192,7 +192,7 @@ fn paths(above: &str, members: &Map<String, Value>, found: &mut Vec<String>) {
 
 #[test]
 fn the_page_of_settings_is_what_the_code_says() {
-    let path = format!("{ROOT}/docs/settings.md");
+    let path = format!("{ROOT}/docs/reference/generated/settings.md");
     let present = fs::read_to_string(&path).unwrap();
     let (head, _) = present.split_once(TABLE).unwrap();
     let page = format!("{head}{}", Source::read().page());

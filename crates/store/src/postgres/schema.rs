@@ -172,7 +172,7 @@ async fn require_no_nodes(connection: &mut PgConnection) -> Result<(), StoreErro
         tokio::time::sleep(DISCONNECT_INTERVAL).await;
     }
     Err(StoreError::Unavailable(format!(
-        "migrating it would break the older nodes that still use it ({}); stop them first, see docs/upgrading.md",
+        "migrating it would break the older nodes that still use it ({}); stop them first, see docs/operations/upgrading.md",
         nodes.join(", ")
     )))
 }

@@ -156,11 +156,11 @@ pub(crate) async fn an_endpoint_that_is_gone_keeps_what_waits_for_it(place: Arc<
     assert_eq!(process.jobs(Some(JobState::Waiting)).await.len(), 3);
 }
 
-/// Each example of `docs/endpoints.md`: endpoints, and triggers that hand events to one.
+/// Each example of `docs/guides/endpoints.md`: endpoints, and triggers that hand events to one.
 pub(crate) async fn what_the_page_of_endpoints_shows_is_taken(place: Arc<TestStore>) {
     let process = Process::idle(&place).await;
     let (handle, tenant) = (&process.handle, TenantId::random());
-    let page = include_str!("../../../../docs/endpoints.md");
+    let page = include_str!("../../../../docs/guides/endpoints.md");
     let examples = page.split("```json\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let (mut endpoints, mut triggers) = (Vec::new(), 0);
     for example in examples {

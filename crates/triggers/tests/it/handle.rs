@@ -119,10 +119,10 @@ pub(crate) async fn a_type_that_no_event_of_the_registry_has_is_refused(place: A
     assert_eq!(handle.change(tenant, made.id, renamed, None).await.unwrap().name, "old");
 }
 
-/// Each example of `docs/triggers.md`.
+/// Each example of `docs/guides/triggers.md`.
 pub(crate) async fn what_the_reference_shows_is_taken(place: Arc<TestStore>) {
     let process = Process::idle(&place).await;
-    let reference = include_str!("../../../../docs/triggers.md");
+    let reference = include_str!("../../../../docs/guides/triggers.md");
     let examples = reference.split("```json\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let mut taken = 0;
     for example in examples {

@@ -1,4 +1,4 @@
-//! The product agrees with the vectors of `docs/proof-formats.md`, which a Python program computes without this code.
+//! The product agrees with the vectors of `docs/reference/proof-formats.md`, which a Python program computes without this code.
 //!
 //! The generator shares no code with the product.
 

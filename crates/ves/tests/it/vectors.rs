@@ -257,7 +257,7 @@ fn receipts_survive_their_json_and_bind_every_field() {
     assert!(receipt.verify(Some(&signing_hash), &samples::agent_key().public()).is_err());
 }
 
-/// The values were made by another implementation of docs/wire.md.
+/// The values were made by another implementation of docs/reference/wire.md.
 #[test]
 fn receipts_that_are_sealed_together_share_an_attestation() {
     let event = samples::envelope();

@@ -1,4 +1,4 @@
-//! Compares `docs/contract-abi.md` with the code: functions, signatures, versions, prices and limits.
+//! Compares `docs/reference/contract-abi.md` with the code: functions, signatures, versions, prices and limits.
 //!
 //! A host function, a price or a rules version cannot be added without its documentation.
 
@@ -6,7 +6,7 @@ use bowline_chain::execution::{CALL_DEPTH_MAX, abi_of};
 use bowline_chain::{Config, limits};
 use bowline_wasm::{Limits, Rules, Schedule, ValueType};
 
-const PAGE: &str = include_str!("../../../../../docs/contract-abi.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/contract-abi.md");
 
 /// The cells of the table rows in a section, without headers.
 fn rows(section: &str) -> Vec<Vec<&'static str>> {

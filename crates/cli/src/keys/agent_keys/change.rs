@@ -56,7 +56,7 @@ pub(crate) struct RotateOptions {
     /// The new Ed25519 public key, 32 bytes of hex
     #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex, required_unless_present = "name")]
     public_key: Option<AgentPublicKey>,
-    /// The new key's proof of possession for this rotation: a 64-byte signature in hex; see docs/wire.md
+    /// The new key's proof of possession for this rotation: a 64-byte signature in hex; see docs/reference/wire.md
     #[arg(long, value_name = "HEX", value_parser = Signature::parse_hex)]
     proof: Option<Signature>,
     /// The proof's timestamp, exactly as signed

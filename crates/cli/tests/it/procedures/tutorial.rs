@@ -1,4 +1,4 @@
-//! The page `docs/tutorial.md`, typed beside a live node whose webhooks may go to this machine.
+//! The page `docs/introduction/tutorial.md`, typed beside a live node whose webhooks may go to this machine.
 //!
 //! Its receiver runs in the Python that has the client's dependency, and ends by itself.
 
@@ -13,7 +13,7 @@ use crate::apply::SETTINGS;
 use crate::site::{TestSite, from_xtask};
 
 const PAGE: Page = Page {
-    text: include_str!("../../../../../docs/tutorial.md"),
+    text: include_str!("../../../../../docs/introduction/tutorial.md"),
     not_run_max: 3,
     run_min: 12,
     incidents: &[],

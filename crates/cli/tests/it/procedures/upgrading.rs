@@ -1,4 +1,4 @@
-//! Runs `docs/upgrading.md` on the data of the oldest release: upgrade, roll back, and upgrade again.
+//! Runs `docs/operations/upgrading.md` on the data of the oldest release: upgrade, roll back, and upgrade again.
 //!
 //! The old binary is not available here, so a rollback counts as complete if it leaves exactly the old tables and migrations.
 //! It also leaves the tables that carry restrictions over to the next upgrade, which the old release ignores.
@@ -16,7 +16,7 @@ use crate::node::BINARY;
 use crate::released_node::{FIXTURES, Recording};
 use crate::site::{Engine, TestSite};
 
-const PAGE: &str = include_str!("../../../../../docs/upgrading.md");
+const PAGE: &str = include_str!("../../../../../docs/operations/upgrading.md");
 
 pub(crate) async fn every_block_of_the_upgrading_page_runs(site: Arc<TestSite>) {
     let release = Recording::unpack(&site, &Path::new(FIXTURES).join("125fd1f8")).await;
