@@ -36,55 +36,55 @@ macro_rules! codes {
 }
 
 codes! {
-    /// No credential was sent.
+    /// The request has no credential.
     AuthRequired = "AUTH_REQUIRED", 1001, 401;
     /// The API key is unknown or revoked.
     InvalidApiKey = "INVALID_API_KEY", 1002, 401;
-    /// The token's signature, issuer, audience or claims are wrong.
+    /// The token's signature, issuer, audience or claims are invalid.
     InvalidToken = "INVALID_TOKEN", 1003, 401;
-    /// The token was valid, and has expired.
+    /// The token has expired.
     TokenExpired = "TOKEN_EXPIRED", 1004, 401;
-    /// The credential lacks the permission, the tenant or the store.
+    /// The credential lacks the permission, or does not cover the tenant or store.
     InsufficientPermissions = "INSUFFICIENT_PERMISSIONS", 1005, 403;
-    /// More requests than the limit allows; `Retry-After` names the wait.
+    /// A rate limit or quota is exceeded. Retry after `Retry-After` seconds.
     RateLimitExceeded = "RATE_LIMIT_EXCEEDED", 2001, 429;
-    /// The limit of concurrent back-tests is reached; nothing was done, try again.
+    /// Too many backtests are running. Nothing was changed; retry later.
     BacktestsBusy = "BACKTESTS_BUSY", 2002, 429;
-    /// The body is not the JSON that the endpoint takes.
+    /// The body is not the JSON that the endpoint expects.
     InvalidRequestBody = "INVALID_REQUEST_BODY", 3001, 400;
     /// A required field is missing.
     MissingRequiredField = "MISSING_REQUIRED_FIELD", 3002, 400;
     /// A field or query parameter has an invalid value.
     InvalidFieldValue = "INVALID_FIELD_VALUE", 3003, 400;
-    /// The body is larger than the limit.
+    /// The body exceeds the size limit.
     PayloadTooLarge = "PAYLOAD_TOO_LARGE", 3004, 413;
-    /// The batch has more events than the limit.
+    /// The batch has too many events.
     BatchTooLarge = "BATCH_TOO_LARGE", 3005, 413;
-    /// The schema is refused: it is no schema, or it breaks its promise to readers of the previous version.
+    /// The schema is invalid, or incompatible with its previous version.
     SchemaValidationFailed = "SCHEMA_VALIDATION_FAILED", 3006, 400;
-    /// No such schema.
+    /// The schema does not exist.
     SchemaNotFound = "SCHEMA_NOT_FOUND", 3007, 404;
-    /// The trigger is refused; the details name each faulty field.
+    /// The trigger is invalid. The details name each invalid field.
     InvalidTrigger = "INVALID_TRIGGER", 3008, 400;
-    /// The body is packed in a way that is not taken.
+    /// The body's content encoding is not supported.
     UnsupportedEncoding = "UNSUPPORTED_ENCODING", 3009, 415;
-    /// The module is refused: it is no WASM, or lacks a function that agents need.
+    /// The module is not valid WebAssembly, or lacks a function that agents must export.
     InvalidModule = "INVALID_WASM", 3010, 400;
-    /// The path is unknown.
+    /// The path or resource does not exist.
     ResourceNotFound = "RESOURCE_NOT_FOUND", 4001, 404;
-    /// No such event in the stream.
+    /// The stream has no such event.
     EventNotFound = "EVENT_NOT_FOUND", 4002, 404;
-    /// No such commitment.
+    /// The commitment does not exist.
     BatchNotFound = "BATCH_NOT_FOUND", 4003, 404;
-    /// No event of the stream names that entity.
+    /// No event in the stream names that entity.
     EntityNotFound = "ENTITY_NOT_FOUND", 4004, 404;
-    /// No such agent key.
+    /// The agent key does not exist.
     AgentKeyNotFound = "AGENT_KEY_NOT_FOUND", 4005, 404;
-    /// The path exists, the method does not.
+    /// The path does not support this method.
     MethodNotAllowed = "METHOD_NOT_ALLOWED", 4006, 405;
-    /// The event exists and no commitment covers it yet.
+    /// The event exists, but no commitment covers it yet.
     NotCommitted = "NOT_COMMITTED", 4007, 404;
-    /// No such dead letter.
+    /// The dead letter does not exist.
     DeadLetterNotFound = "DEAD_LETTER_NOT_FOUND", 4008, 404;
     /// The organization has no such trigger.
     TriggerNotFound = "TRIGGER_NOT_FOUND", 4009, 404;
@@ -92,65 +92,65 @@ codes! {
     TriggerPartNotFound = "TRIGGER_PART_NOT_FOUND", 4010, 404;
     /// The organization has no such delivery.
     DeliveryNotFound = "DELIVERY_NOT_FOUND", 4011, 404;
-    /// The tenant has no consumer of that name.
+    /// The tenant has no consumer with that name.
     ConsumerNotFound = "CONSUMER_NOT_FOUND", 4012, 404;
     /// The organization has no such endpoint.
     EndpointNotFound = "ENDPOINT_NOT_FOUND", 4013, 404;
     /// The organization has no such agent, or none with the capability.
     AgentNotFound = "AGENT_NOT_FOUND", 4014, 404;
-    /// It exists already, with other content.
+    /// The resource or idempotency key already exists with different content.
     AlreadyExists = "ALREADY_EXISTS", 5004, 409;
-    /// Another client changed the trigger since; the details have its present revision.
+    /// Another client has changed the trigger. The details have its current revision.
     TriggerChanged = "TRIGGER_CHANGED", 5005, 409;
-    /// The organization is at its limit of triggers.
+    /// The organization has reached its quota of triggers.
     TooManyTriggers = "TOO_MANY_TRIGGERS", 5006, 409;
-    /// The delivery is still pending or running: there is nothing to repeat.
+    /// The delivery is still pending or running, so it cannot be repeated.
     DeliveryNotEnded = "DELIVERY_NOT_ENDED", 5007, 409;
-    /// Another reader has the consumer's batch, or the cursor was reset; nothing was acknowledged.
+    /// Another reader holds the consumer's batch, or the cursor was reset. Nothing was acknowledged.
     ConsumerLeaseLost = "CONSUMER_LEASE_LOST", 5008, 409;
-    /// The tenant is at its limit of consumers.
+    /// The tenant has reached its quota of consumers.
     TooManyConsumers = "TOO_MANY_CONSUMERS", 5009, 409;
-    /// The agent's state does not allow that; nothing was done.
+    /// The agent's state does not allow this operation. Nothing was changed.
     AgentStateConflict = "AGENT_STATE_CONFLICT", 5010, 409;
-    /// The node or the organization is at its limit of agents.
+    /// The node or the organization has reached its quota of agents.
     TooManyAgents = "TOO_MANY_AGENTS", 5011, 409;
-    /// A legal hold covers the event; nothing was erased.
+    /// A legal hold covers the event. Nothing was erased.
     LegalHold = "LEGAL_HOLD", 5012, 409;
-    /// The request's signature is not the one that the endpoint needs.
+    /// The request's signature is invalid.
     InvalidSignature = "INVALID_SIGNATURE", 6001, 400;
-    /// The bytes are not a usable public key.
+    /// The public key is invalid.
     InvalidPublicKey = "INVALID_PUBLIC_KEY", 6003, 400;
-    /// The range does not begin where the last commitment ended, or events of it are missing.
+    /// The range does not start where the last commitment ended, or some of its events are missing.
     SequenceGap = "SEQUENCE_GAP", 7003, 400;
-    /// A correction replaces the commitment; the details name it.
+    /// A correction has replaced the commitment. The details name it.
     CommitmentCorrected = "COMMITMENT_CORRECTED", 7004, 409;
-    /// The commitment is right: there is nothing to correct.
+    /// The commitment is valid and needs no correction.
     CommitmentIntact = "COMMITMENT_INTACT", 7005, 409;
-    /// The database failed in a way that the client did not cause.
+    /// The database failed. The node's log has the cause.
     DatabaseError = "DATABASE_ERROR", 8001, 500;
-    /// Overloaded, draining, or the store is unavailable; nothing was done, try again.
+    /// The node is overloaded or draining, or its store is unavailable. Nothing was changed; retry later.
     ServiceUnavailable = "SERVICE_UNAVAILABLE", 8002, 503;
-    /// The request's time ran out; a replay reveals whether it took effect.
+    /// The request timed out and may have taken effect. Resend it to find out.
     Timeout = "TIMEOUT", 8003, 504;
-    /// The store has no room; nothing was done.
+    /// The store's disk is full. Nothing was changed.
     StorageFull = "STORAGE_FULL", 8004, 507;
-    /// The connection to the store broke during the commit; a replay of the same events settles it.
+    /// The connection to the store broke during the commit. Resend the same events to find out whether they were stored.
     OutcomeUnknown = "OUTCOME_UNKNOWN", 8005, 500;
-    /// Agent keys kept changing during the request; nothing was done, try again.
+    /// Agent keys changed repeatedly during the request. Nothing was changed; retry it.
     KeysChanged = "KEYS_CHANGED", 8006, 503;
-    /// The node's settings leave this subsystem off.
+    /// The subsystem is disabled in the node's settings.
     SubsystemDisabled = "SUBSYSTEM_DISABLED", 8007, 501;
     /// The request needs archived events, and the archive is unreachable or damaged.
     ArchiveUnavailable = "ARCHIVE_UNAVAILABLE", 8008, 503;
-    /// A defect of ours.
+    /// The node failed unexpectedly. Its log has the cause.
     InternalError = "INTERNAL_ERROR", 8999, 500;
-    /// The node has no chain to anchor to.
+    /// No chain is configured for anchoring.
     AnchorNotConfigured = "ANCHOR_NOT_CONFIGURED", 9001, 503;
-    /// The chain refused the anchor, or is unreachable; the message says why. The commitment stays valid.
+    /// The chain rejected the anchor or is unreachable, as the message explains. The commitment stays valid.
     AnchorFailed = "ANCHOR_FAILED", 9002, 502;
-    /// The commitment is on no chain.
+    /// The commitment is not anchored.
     NotAnchored = "NOT_ANCHORED", 9003, 404;
-    /// Another transaction is the commitment's anchor; the details name it.
+    /// Another transaction has already anchored the commitment. The details name it.
     AnchorConflict = "ANCHOR_CONFLICT", 9004, 409;
 }
 

@@ -12,6 +12,7 @@ mod backups;
 mod casper_index;
 mod composition;
 mod database;
+mod error_codes;
 mod revocations;
 mod settings;
 mod sources;
