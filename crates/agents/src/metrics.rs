@@ -241,7 +241,7 @@ fn declare() {
     rare_events::declare();
     describe_gauge!(SOCKETS, Unit::Count, "Open WebSockets of agents' messages");
     gauge!(SOCKETS).set(0.0);
-    describe_counter!(EXECUTIONS, Unit::Count, "Calls of agents, by their end");
+    describe_counter!(EXECUTIONS, Unit::Count, "Calls of agents, by outcome");
     for status in ["success", "failure"] {
         counter!(EXECUTIONS, "status" => status).absolute(0);
     }
@@ -249,7 +249,7 @@ fn declare() {
     for state in AgentState::ALL {
         gauge!(STATES, "state" => state.as_str()).set(0.0);
     }
-    describe_counter!(REFUSALS, Unit::Count, "Messages that were refused, by reason");
+    describe_counter!(REFUSALS, Unit::Count, "Rejected messages, by reason");
     describe_counter!(LETTERS, Unit::Count, "Messages that became dead letters, by reason");
     for reason in FailureReason::ALL {
         counter!(REFUSALS, "reason" => reason.as_str()).absolute(0);

@@ -197,7 +197,7 @@ impl AnchorTerm {
         let Some(newest) = send.transactions.last() else {
             return self.void(send, "its block was removed by a reorg").await;
         };
-        tracing::warn!(component = "anchor", send_id = %send.send_id, tx_hash = %newest.tx_hash, "Anchor's block was taken back by the chain");
+        tracing::warn!(component = "anchor", send_id = %send.send_id, tx_hash = %newest.tx_hash, "Anchor's block was removed by a reorg");
         self.change(send, SendChange::Reopened).await?;
         Ok(SendState::Open)
     }

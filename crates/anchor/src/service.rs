@@ -125,7 +125,7 @@ impl Term for Anchoring {
     }
 
     fn failed(&mut self, error: &StoreError) {
-        tracing::warn!(component = "anchor", %error, "Lease can't be taken");
+        tracing::warn!(component = "anchor", %error, "Failed to acquire the lease");
     }
 }
 

@@ -220,7 +220,7 @@ impl AnchorTerm {
             self.setbacks = 0;
         }
         if let Some(trouble) = self.shared.trouble().take() {
-            tracing::info!(component = "anchor", code = trouble.code, "Anchoring goes on");
+            tracing::info!(component = "anchor", code = trouble.code, "Anchoring resumed");
         }
     }
 

@@ -140,7 +140,7 @@ impl<'s> Backfill<'s> {
                         next_look = Instant::now() + FAILED_PAUSE;
                     }
                 }
-                Err(error) => tracing::warn!(component = "casper", %error, "Gaps can't be looked for"),
+                Err(error) => tracing::warn!(component = "casper", %error, "Failed to search for gaps"),
             }
         }
     }
@@ -209,7 +209,7 @@ impl<'s> Backfill<'s> {
                     tracing::info!(component = "casper", from, to, filled, "Blocks were filled in");
                 }
                 Err(error) => {
-                    tracing::warn!(component = "casper", from = gap.from, %error, "Blocks can't be filled in");
+                    tracing::warn!(component = "casper", from = gap.from, %error, "Failed to backfill blocks");
                     return false;
                 }
             }

@@ -172,7 +172,7 @@ impl Feed {
                         component = "casper",
                         node = self.name,
                         mib_max,
-                        "Event not taken: it is too large, or no UTF-8"
+                        "Event rejected: it is too large or not valid UTF-8"
                     );
                     continue;
                 };

@@ -74,7 +74,7 @@ pub(crate) fn declare(nodes: &[NodeConfig]) {
     describe_counter!(
         UNUSABLE,
         Unit::Count,
-        "Events that were not taken: larger than casper.event_mib_max, or no UTF-8"
+        "Rejected events: larger than casper.event_mib_max, or not valid UTF-8"
     );
     describe_counter!(UNREAD, Unit::Count, "Events that could not be read, and were written as they came");
     describe_counter!(

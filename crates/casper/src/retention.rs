@@ -133,7 +133,7 @@ impl Network {
             if let Err(error) = self.look(keep_days).await
                 && !error.is_known_absence()
             {
-                tracing::warn!(component = "casper", %error, "Old payloads can't be looked at");
+                tracing::warn!(component = "casper", %error, "Failed to read old payloads");
             }
             tokio::time::sleep(PERIOD).await;
         }

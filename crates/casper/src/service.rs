@@ -127,7 +127,7 @@ impl Term for Service {
 
     fn failed(&mut self, error: &StoreError) {
         if !error.is_known_absence() {
-            tracing::warn!(component = "casper", source = %self.source, %error, "Lease can't be taken");
+            tracing::warn!(component = "casper", source = %self.source, %error, "Failed to acquire the lease");
         }
     }
 }

@@ -220,7 +220,7 @@ fn sign_alone(draft: Draft, key: &SecretKey) -> Option<VerifiedEvent> {
     signed.unwrap_or_else(|rejection| {
         counter!(UNUSABLE).increment(1);
         Fault::Unusable.count();
-        tracing::error!(component = "casper", %event_id, %rejection, "Event not taken");
+        tracing::error!(component = "casper", %event_id, %rejection, "Event rejected");
         None
     })
 }

@@ -91,12 +91,12 @@ pub(crate) fn declare() {
     describe_counter!(
         API_ERRORS,
         Unit::Count,
-        "JSON-RPC calls that were refused, and requests that were answered 4xx or 5xx, but for what is not there"
+        "Rejected JSON-RPC calls and 4xx or 5xx responses, except for missing resources"
     );
     describe_counter!(CALLS, Unit::Count, "JSON-RPC calls, by method");
     describe_counter!(REQUESTS, Unit::Count, "Requests to the chain's own addresses, by path and status");
-    describe_histogram!(REQUEST_SECONDS, Unit::Seconds, "Time to answer them, by path");
-    describe_counter!(REFUSED, Unit::Count, "Requests refused for their key or their number, by reason");
+    describe_histogram!(REQUEST_SECONDS, Unit::Seconds, "Duration of requests, by path");
+    describe_counter!(REFUSED, Unit::Count, "Requests rejected by authentication or a rate limit, by reason");
     describe_gauge!(LAST_BLOCK_SECONDS, Unit::Seconds, "Time that the last block took until it was durable");
     describe_histogram!(BLOCK_SECONDS, Unit::Seconds, "Time that blocks took until they were durable");
     for name in TRANSACTION_SECONDS_NAMES {
@@ -121,11 +121,7 @@ pub(crate) fn declare() {
     describe_gauge!(MEMORY, Unit::Bytes, "Memory of this process that is in RAM");
     describe_gauge!(TASKS, Unit::Count, "Tasks of this process that run or wait");
     for name in GO_MEMORY {
-        describe_gauge!(
-            name,
-            Unit::Bytes,
-            "accumen_memory_usage_bytes, under the name that the runbook looks for"
-        );
+        describe_gauge!(name, Unit::Bytes, "Alias of accumen_memory_usage_bytes");
     }
     for name in
         [BLOCKS, FAILURES, EXECUTION_ERRORS, ENTRIES, API_ERRORS].into_iter().chain(TRANSACTIONS).chain(GAS)

@@ -182,7 +182,7 @@ impl ChainHandle {
                 tracing::warn!(
                     component = "chain",
                     answers,
-                    "Promotion is forced, the former sequencer has not yielded"
+                    "Forcing the promotion although the previous sequencer has not yielded"
                 );
                 None
             }
@@ -222,7 +222,7 @@ impl ChainHandle {
             Ok::<(), PeerError>(())
         };
         if let Err(error) = work.await {
-            tracing::warn!(component = "chain", %error, "Transactions of the former sequencer are not all here");
+            tracing::warn!(component = "chain", %error, "Some transactions of the previous sequencer are missing");
         }
         taken
     }

@@ -10,11 +10,7 @@ pub(crate) const LAG_SECONDS: &str = "bowline_consumers_lag_seconds_max";
 
 /// Describes and zeroes them.
 pub(crate) fn declare() {
-    describe_counter!(
-        BATCHES,
-        Unit::Count,
-        "Batches that readers of consumers took from this process, for the first time or again"
-    );
+    describe_counter!(BATCHES, Unit::Count, "Consumer batches that this process delivered or redelivered");
     describe_counter!(EVENTS, Unit::Count, "Events in those batches");
     describe_gauge!(CONSUMERS, Unit::Count, "Consumers of all tenants");
     describe_gauge!(LAG, Unit::Count, "Events behind the cursor of the consumer with the most of them");

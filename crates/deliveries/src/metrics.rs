@@ -38,12 +38,12 @@ pub(crate) fn declare() {
         "Times that a receiver's rate limit made a delivery wait"
     );
     describe_gauge!(QUEUE_DEPTH, Unit::Count, "Jobs that wait");
-    describe_gauge!(DLQ_SIZE, Unit::Count, "Dead letters: jobs that were given up");
+    describe_gauge!(DLQ_SIZE, Unit::Count, "Dead-lettered jobs");
     describe_gauge!(ACTIVE, Unit::Count, "Deliveries that this process is making");
     describe_gauge!(
         BREAKERS_OPEN,
         Unit::Count,
-        "Circuit breakers that are open or half open, by what they stand before"
+        "Circuit breakers that are open or half open, by what they protect"
     );
     describe_counter!(HELD_BACK, Unit::Count, "Jobs that were given back without an attempt, by reason");
     describe_counter!(

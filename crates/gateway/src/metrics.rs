@@ -13,7 +13,7 @@ pub(crate) const AGENT_KEYS_REVOKED: &str = "bowline_agent_keys_revoked_total";
 /// Names, describes and zeroes every metric of this crate and of its listener.
 pub(crate) fn declare() {
     bowline_http::declare_metrics();
-    describe_histogram!(INGEST_SECONDS, Unit::Seconds, "Time to answer an ingest request");
+    describe_histogram!(INGEST_SECONDS, Unit::Seconds, "Duration of ingest requests");
     describe_histogram!(REQUEST_EVENTS, Unit::Count, "Events of one ingest request");
     describe_counter!(EVENTS_RECEIVED, Unit::Count, "Events that arrived in ingest requests");
     describe_gauge!(UPTIME, Unit::Seconds, "Seconds since the node started");

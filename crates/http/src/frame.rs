@@ -103,7 +103,7 @@ async fn frame(
         let (status, took_ms) = (response.status().as_u16(), began.elapsed().as_secs_f64() * 1e3);
         // As text, since the client chose the id: quotes keep it apart from the other fields.
         let request_id = request_id.as_str();
-        tracing::info!(component = "api", request_id, method, %path, status, took_ms, "Request answered");
+        tracing::info!(component = "api", request_id, method, %path, status, took_ms, "Request completed");
     }
     let status = response.status();
     let attributes = vec![("http.response.status_code", status.as_str().to_owned())];

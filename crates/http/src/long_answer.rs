@@ -126,7 +126,7 @@ impl<S: AnswerSource> Following<S> {
             }
             Err(error) => {
                 let code = error.code().as_str();
-                tracing::warn!(component = "api", code, "Answer broke off");
+                tracing::warn!(component = "api", code, "Response interrupted");
                 Err(io::Error::other(code))
             }
         })

@@ -84,12 +84,12 @@ impl RequestSeries {
 /// Names, describes and zeroes every metric of this crate.
 pub fn declare() {
     for name in REQUESTS_NAMES {
-        describe_counter!(name, Unit::Count, "Requests answered, by method, path and status");
+        describe_counter!(name, Unit::Count, "Completed requests, by method, path and status");
     }
     for name in REQUEST_SECONDS_NAMES {
-        describe_histogram!(name, Unit::Seconds, "Time to answer a request");
+        describe_histogram!(name, Unit::Seconds, "Duration of requests");
     }
-    describe_gauge!(REQUESTS_IN_FLIGHT, Unit::Count, "Requests that are being answered");
+    describe_gauge!(REQUESTS_IN_FLIGHT, Unit::Count, "Requests in flight");
     describe_gauge!(CONNECTIONS, Unit::Count, "Open connections");
     describe_counter!(
         CONNECTIONS_DISPLACED,
@@ -99,7 +99,7 @@ pub fn declare() {
     describe_counter!(
         SHARE_REFUSALS,
         Unit::Count,
-        "Requests refused because their tenant held its share, by what it was a share of"
+        "Requests rejected because their tenant reached a quota, by resource"
     );
     for of in ["memory", "streams", "waiting", "turns"] {
         counter!(SHARE_REFUSALS, "of" => of).absolute(0);
@@ -108,14 +108,10 @@ pub fn declare() {
     describe_counter!(
         SLOW_READERS,
         Unit::Count,
-        "Event streams closed because their reader took no bytes, and answers because theirs took too few"
+        "Event streams and responses that were closed because the client read too slowly"
     );
     describe_counter!(PANICS, Unit::Count, "Requests that ended in a defect of ours");
-    describe_counter!(
-        RATELIMIT_REJECTED,
-        Unit::Count,
-        "Requests refused by a rate limit, by whose limit it was"
-    );
+    describe_counter!(RATELIMIT_REJECTED, Unit::Count, "Requests rejected by a rate limit, by scope");
     describe_counter!(RATELIMIT_UNITS, Unit::Count, "Requests and events charged to rate limits");
     describe_counter!(
         RATELIMIT_LEASES,

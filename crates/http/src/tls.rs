@@ -108,7 +108,7 @@ impl Tls {
                     tracing::warn!(
                         component = "api",
                         problem,
-                        "New certificate not taken; the former one stays"
+                        "New certificate rejected; the previous one stays in use"
                     );
                     told = problem;
                 }

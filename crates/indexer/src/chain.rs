@@ -256,7 +256,9 @@ impl<'a> ChainIndexer<'a> {
             Halt::Store(_) => {
                 tracing::warn!(component = "indexer", chain_id, error, "Step could not be written");
             }
-            Halt::Rpc(_) => tracing::warn!(component = "indexer", chain_id, error, "Chain can't be asked"),
+            Halt::Rpc(_) => {
+                tracing::warn!(component = "indexer", chain_id, error, "Failed to query the chain")
+            }
             Halt::Unserved { .. } | Halt::Incomplete { .. } | Halt::Unlinked { .. } => {
                 tracing::warn!(component = "indexer", chain_id, error, "Endpoint is waited for");
             }

@@ -49,12 +49,8 @@ impl ChainMetrics {
             "Calls and transfers that were left out since no endpoint has receipts, and reads without a value"
         );
         describe_gauge!(MADE, Unit::Count, "Contracts that factories have made and that are followed");
-        describe_counter!(RETRACTED, Unit::Count, "Events that the chain took back");
-        describe_counter!(
-            FOUND_LATE,
-            Unit::Count,
-            "Logs that an endpoint had left out, found by a second look"
-        );
+        describe_counter!(RETRACTED, Unit::Count, "Events retracted by reorgs");
+        describe_counter!(FOUND_LATE, Unit::Count, "Logs that an endpoint omitted and a rescan found");
         describe_counter!(REORGS, Unit::Count, "Reorganizations of the chain that were written down");
         describe_gauge!(HEAD, Unit::Count, "The chain's last block, as far as an endpoint said");
         describe_gauge!(BLOCK, Unit::Count, "The last block whose logs are on the line");
@@ -62,7 +58,7 @@ impl ChainMetrics {
         describe_gauge!(
             ANSWERED,
             Unit::Seconds,
-            "When an endpoint last told where the chain is, or this process began to ask, in seconds since 1970; 0 if it does not ask"
+            "Unix time at which an endpoint last reported the chain's head, or polling started; 0 if this process does not poll"
         );
         describe_gauge!(PONDER_LAG, Unit::Count, "The same as bowline_indexer_lag_blocks");
         describe_gauge!(PONDER_SYNCED, Unit::Seconds, "When the checkpoint last moved or was up to date");

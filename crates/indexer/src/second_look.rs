@@ -113,7 +113,7 @@ impl ChainIndexer<'_> {
                 self.second_look.turn = turn.wrapping_add(1);
                 self.second_look.failures += 1;
                 if self.second_look.failures == FAILURES_WORTH_A_WARNING {
-                    tracing::warn!(component = "indexer", chain_id, error = %halt, "Second look waits");
+                    tracing::warn!(component = "indexer", chain_id, error = %halt, "Rescan postponed");
                 }
                 false
             }

@@ -138,7 +138,7 @@ impl Term for Indexing<'_> {
         progress.stopped("the store does not respond".to_owned());
         progress.failed(Some(error.to_string()));
         if !error.is_known_absence() {
-            tracing::warn!(component = "indexer", chain_id, %error, "Lease can't be taken");
+            tracing::warn!(component = "indexer", chain_id, %error, "Failed to acquire the lease");
         }
     }
 }

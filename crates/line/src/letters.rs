@@ -194,7 +194,7 @@ pub(crate) fn count_kept(letters: &[NewDeadLetter], kept: LettersKept) {
         tracing::warn!(
             component = "line",
             refused = kept.refused,
-            "No room for more dead letters: fix and retry, or delete some"
+            "The dead-letter store is full: fix and retry, or delete some"
         );
     }
 }

@@ -45,11 +45,11 @@ pub(crate) fn declare() {
         "Time from a verified batch's arrival to its durable commit"
     );
     describe_gauge!(PENDING, Unit::Count, "Events verified and waiting for their commit");
-    describe_counter!(PENDING_REFUSED, Unit::Count, "Events refused because too many were pending");
+    describe_counter!(PENDING_REFUSED, Unit::Count, "Events rejected because too many were pending");
     describe_counter!(COMMITMENTS, Unit::Count, "Commitments made, by who asked for them");
     describe_histogram!(COMMIT_SECONDS, Unit::Seconds, "Time to make one commitment");
-    describe_counter!(CACHE_HITS, Unit::Count, "Look-ups answered from memory, by cache");
-    describe_counter!(CACHE_MISSES, Unit::Count, "Look-ups that asked the store, by cache");
+    describe_counter!(CACHE_HITS, Unit::Count, "Cache hits, by cache");
+    describe_counter!(CACHE_MISSES, Unit::Count, "Cache misses, by cache");
     describe_gauge!(CACHE_ENTRIES, Unit::Count, "Entries in memory, by cache");
     describe_gauge!(CACHE_ENTRIES_MAX, Unit::Count, "Entries that may be in memory, by cache");
     describe_gauge!(

@@ -135,7 +135,7 @@ impl Disk {
                     component = "node",
                     free,
                     free_min,
-                    "Disk nearly full, no events are taken until there is room"
+                    "Disk nearly full; events are rejected until space is freed"
                 );
             }
             DiskAction::GiveUpBallast => give_up(&self.ballast),
@@ -166,7 +166,11 @@ impl Disk {
         // A disk that has room and does not give it, by a quota for instance, is as good as full.
         if made && found.room != Room::Enough {
             gate.set(Room::Enough);
-            tracing::info!(component = "node", free = found.free, "Disk has room again, events are taken");
+            tracing::info!(
+                component = "node",
+                free = found.free,
+                "Disk has free space again; events are accepted"
+            );
         }
     }
 
@@ -190,8 +194,8 @@ impl Disk {
 
 fn give_up(ballast: &Path) {
     match fs::remove_file(ballast) {
-        Ok(()) => tracing::warn!(component = "node", "Ballast given up"),
-        Err(error) => tracing::error!(component = "node", %error, "Ballast not given up"),
+        Ok(()) => tracing::warn!(component = "node", "Ballast file released"),
+        Err(error) => tracing::error!(component = "node", %error, "Failed to release the ballast file"),
     }
 }
 

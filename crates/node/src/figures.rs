@@ -87,7 +87,7 @@ impl FiguresReader {
             tracing::warn!(
                 component = "node",
                 error,
-                "Figures of the whole system can't be read, metrics show the last ones"
+                "Failed to refresh system-wide metrics; they keep their last values"
             );
         }
     }

@@ -22,18 +22,22 @@ pub(crate) fn declare() {
         Unit::Count,
         "1 while the node is halted because its database has lost acknowledged data"
     );
-    describe_gauge!(DISK_FREE, Unit::Bytes, "Free room on the data folder's disk");
-    describe_gauge!(DISK_BALLAST, Unit::Bytes, "Size of the file that is given up when the disk is full");
-    describe_gauge!(READ_ONLY, Unit::Count, "1 while the node takes no events because its disk has no room");
+    describe_gauge!(DISK_FREE, Unit::Bytes, "Free space on the data folder's disk");
+    describe_gauge!(
+        DISK_BALLAST,
+        Unit::Bytes,
+        "Size of the ballast file, which is released when the disk is full"
+    );
+    describe_gauge!(READ_ONLY, Unit::Count, "1 while the node rejects events because its disk is full");
     describe_gauge!(
         FIGURES_READ,
         Unit::Seconds,
-        "When the figures of the whole system were last read from the store, in seconds since 1970"
+        "Unix time at which system-wide metrics were last read from the store"
     );
     describe_gauge!(
         OLDEST_STATEMENT,
         Unit::Seconds,
-        "Age of the oldest statement under way on PostgreSQL, whichever process sent it; 0 on SQLite"
+        "Age of the oldest running statement of any process on PostgreSQL; 0 on SQLite"
     );
     for name in
         [BACKUP_OVERDUE, DISK_FREE, DISK_BALLAST, READ_ONLY, REWIND_HALTED, OLDEST_STATEMENT, FIGURES_READ]

@@ -108,11 +108,7 @@ impl TraceExporter {
             Err(error) => error.without_url().to_string(),
         };
         if !std::mem::replace(&mut self.is_away, true) {
-            tracing::warn!(
-                component = "node",
-                problem,
-                "The collector takes no traces; their spans are lost"
-            );
+            tracing::warn!(component = "node", problem, "Failed to export traces; their spans are lost");
         }
     }
 

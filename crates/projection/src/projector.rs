@@ -405,7 +405,7 @@ impl<P: Projection> Term for Projector<P> {
     fn failed(&mut self, error: &StoreError) {
         if !error.is_known_absence() {
             let name = self.projection.name();
-            tracing::warn!(component = "projection", follower = name, %error, "Lease can't be taken");
+            tracing::warn!(component = "projection", follower = name, %error, "Failed to acquire the lease");
         }
     }
 }

@@ -102,7 +102,7 @@ impl Registry {
             counter!(ERRORS).increment(1);
             counter!(VALIDATIONS, "outcome" => "warned").increment(1);
             tracing::warn!(component = "schemas", %event_id, %stream, event_type = event.envelope.event_type,
-                path = fault.path, problem = fault.problem, "Payload breaks its schema and is taken");
+                path = fault.path, problem = fault.problem, "Payload violates its schema but is accepted");
             return Ok(Ok(event));
         }
         let known = self.store.event(stream, event_id).await?;

@@ -16,7 +16,7 @@ pub(crate) const CACHE: &str = "schemas";
 /// Names, describes and zeroes every metric of this crate.
 pub(crate) fn declare() {
     describe_counter!(ERRORS, Unit::Count, "Events whose payload broke its schema, rejected or not");
-    describe_counter!(VALIDATIONS, Unit::Count, "Payloads held against a schema, by outcome");
+    describe_counter!(VALIDATIONS, Unit::Count, "Payloads validated against a schema, by outcome");
     describe_counter!(REGISTERED, Unit::Count, "Schemas registered");
     for name in [ERRORS, REGISTERED] {
         counter!(name).absolute(0);

@@ -16,7 +16,7 @@ pub(crate) fn declare() {
     describe_gauge!(DB_POOL_CONNECTIONS, Unit::Count, "Open database connections");
     describe_gauge!(DB_POOL_IDLE, Unit::Count, "Idle database connections");
     describe_gauge!(DB_POOL_MAX, Unit::Count, "Database connections that may be open");
-    describe_counter!(ERRORS, Unit::Count, "Calls that the store refused, by kind");
+    describe_counter!(ERRORS, Unit::Count, "Store errors, by kind");
     describe_histogram!(APPEND_SECONDS, Unit::Seconds, "Time of one group commit");
     describe_histogram!(GROUP_EVENTS, Unit::Count, "Events that one group commit wrote");
     for name in [DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX] {

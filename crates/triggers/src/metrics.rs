@@ -26,7 +26,7 @@ pub(crate) fn declare() {
     for name in MATCHES {
         describe_counter!(name, Unit::Count, "Triggers that matched an event, of all processes");
     }
-    describe_counter!(EVALUATED, Unit::Count, "Triggers whose conditions were looked at for an event");
+    describe_counter!(EVALUATED, Unit::Count, "Triggers whose conditions were evaluated for an event");
     describe_counter!(ENQUEUED, Unit::Count, "Jobs that came of events, of all processes");
     for name in QUEUE_DEPTH {
         describe_gauge!(name, Unit::Count, "Jobs that wait");

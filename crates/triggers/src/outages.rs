@@ -79,7 +79,7 @@ impl Outages {
             if let Err(error) = round
                 && !error.is_known_absence()
             {
-                tracing::warn!(component = "triggers", %error, "Endpoints that fail can't be looked after, retrying");
+                tracing::warn!(component = "triggers", %error, "Failed to check failing endpoints, retrying");
             }
             tokio::select! { () = tokio::time::sleep(PERIOD) => {}, () = shutdown.begun() => {} }
         }
@@ -212,7 +212,7 @@ impl Outages {
         let endpoint_id = disabled.endpoint_id;
         tracing::error!(
             component = "triggers", %endpoint_id, %problem,
-            "No event tells of a disabled endpoint, the list of endpoints does"
+            "Failed to append the event for a disabled endpoint; the list of endpoints still shows it"
         );
     }
 }

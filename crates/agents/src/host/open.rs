@@ -80,7 +80,7 @@ impl Host {
         let agent = self.stored_agent(record, None);
         if !self.agents().restore(&agent) {
             let (agent_id, name) = (agent.id(), agent.name());
-            tracing::error!(component = "agents", %agent_id, %name, "Another agent has this name: it is left out");
+            tracing::error!(component = "agents", %agent_id, %name, "Agent is skipped because another agent has its name");
         }
     }
 

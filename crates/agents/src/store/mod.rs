@@ -390,6 +390,6 @@ fn sweep(code: &CodeFolder, found: &Found, now: Timestamp) {
     let versions = found.agents.iter().flat_map(|agent| &agent.versions);
     let named: HashSet<Hash> = versions.map(|version| version.code_hash).collect();
     if let Err(error) = code.sweep(&named, now) {
-        tracing::warn!(component = "agents", %error, "Code that no agent names can't be removed");
+        tracing::warn!(component = "agents", %error, "Failed to remove unused agent code");
     }
 }

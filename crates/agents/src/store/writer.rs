@@ -58,10 +58,7 @@ impl Drop for Answer {
 /// A defect of one caller must not end the thread that writes for all of them.
 fn tell(then: Then, result: Result<Written, StoreFault>) {
     if catch_unwind(AssertUnwindSafe(|| then(result))).is_err() {
-        tracing::error!(
-            component = "agents",
-            "A caller of the agents' store failed when it was told of its write"
-        );
+        tracing::error!(component = "agents", "A callback failed after a write to the agents' store");
     }
 }
 

@@ -302,7 +302,7 @@ impl Term for Messages {
 
     fn failed(&mut self, error: &StoreError) {
         if !error.is_known_absence() {
-            tracing::warn!(component = "approvals", %error, "Lease of the messages can't be taken");
+            tracing::warn!(component = "approvals", %error, "Failed to acquire the lease for notifications");
         }
     }
 }

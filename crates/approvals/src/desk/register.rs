@@ -233,7 +233,7 @@ impl Registrations {
             }
             Err(refusal) => {
                 let problem = refusal.message();
-                tracing::warn!(component = "approvals", %deploy, problem, "Event was not taken, the chain is asked");
+                tracing::warn!(component = "approvals", %deploy, problem, "Event was not applied; querying the chain");
                 self.pending.insert(key, Pending::new(deploy, ASK_POLLING));
             }
         }
@@ -323,7 +323,7 @@ impl Term for Registrations {
 
     fn failed(&mut self, error: &StoreError) {
         if !error.is_known_absence() {
-            tracing::warn!(component = "approvals", %error, "Lease of the registrations can't be taken");
+            tracing::warn!(component = "approvals", %error, "Failed to acquire the lease for registrations");
         }
     }
 }

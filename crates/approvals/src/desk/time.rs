@@ -159,7 +159,7 @@ impl Term for Deadlines {
 
     fn failed(&mut self, error: &StoreError) {
         if !error.is_known_absence() {
-            tracing::warn!(component = "approvals", %error, "Lease of the deadlines can't be taken");
+            tracing::warn!(component = "approvals", %error, "Failed to acquire the lease for deadlines");
         }
     }
 }

@@ -146,7 +146,7 @@ async fn events(
             Err(_) => stream(subscriber),
         },
         Err(error) => {
-            tracing::warn!(component = "casper", %error, "Event stream can't begin");
+            tracing::warn!(component = "casper", %error, "Failed to start an event stream");
             (StatusCode::SERVICE_UNAVAILABLE, "the database is unavailable; try again\n").into_response()
         }
     }

@@ -177,19 +177,15 @@ pub(super) fn declare() {
         Unit::Bytes,
         "Sizes of stored events that REST and JSON-RPC looked up"
     );
-    describe_gauge!(REST_CLIENTS, Unit::Count, "Requests to REST that are being answered");
-    describe_histogram!(REST_TIMES, Unit::Milliseconds, "Time of an answer of REST, by path and status");
+    describe_gauge!(REST_CLIENTS, Unit::Count, "REST requests in flight");
+    describe_histogram!(REST_TIMES, Unit::Milliseconds, "Duration of REST requests, by path and status");
     describe_counter!(CALLS, Unit::Count, "JSON-RPC calls, by method");
     describe_histogram!(CALL_TIMES, Unit::Milliseconds, "Time of a JSON-RPC call, by method and error code");
     describe_histogram!(CALL_BYTES, Unit::Bytes, "Sizes of the parameters of JSON-RPC calls, by method");
-    describe_counter!(
-        TIMEOUTS,
-        Unit::Count,
-        "Time limits at binary ports that ran out, by what took too long"
-    );
+    describe_counter!(TIMEOUTS, Unit::Count, "Timeouts on binary ports, by operation");
     describe_histogram!(CONNECT_TIME, Unit::Milliseconds, "Time to connect to a binary port");
-    describe_counter!(DISCONNECTS, Unit::Count, "Connections to binary ports that ended before an answer");
-    describe_counter!(OTHER_IDS, Unit::Count, "Answers of binary ports to requests that were given up");
+    describe_counter!(DISCONNECTS, Unit::Count, "Connections to binary ports that closed before a response");
+    describe_counter!(OTHER_IDS, Unit::Count, "Responses from binary ports to abandoned requests");
     describe_histogram!(RECEIVED_BYTES, Unit::Bytes, "Sizes of the events that nodes sent, by type");
     describe_gauge!(
         MESSAGES,

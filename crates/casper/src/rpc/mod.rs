@@ -302,7 +302,7 @@ impl Rpc {
             Ok::<_, StoreError>(Some(Answered { result: result.into(), at, source: Source::Line }))
         };
         found.await.unwrap_or_else(|error| {
-            tracing::warn!(component = "casper", %error, "The line can't answer for the nodes");
+            tracing::warn!(component = "casper", %error, "Failed to serve the request from stored events");
             None
         })
     }

@@ -24,7 +24,7 @@ pub(crate) fn declare() {
     describe_counter!(SUBMITTED, Unit::Count, "Transactions that the outside ledger executed for the bridge");
     describe_counter!(ANCHORS, Unit::Count, "Headers of blocks among them");
     describe_gauge!(ROWS, Unit::Count, "Writes that wait for the outside ledger");
-    describe_gauge!(LETTERS, Unit::Count, "Writes that were given up and wait for an operator");
+    describe_gauge!(LETTERS, Unit::Count, "Dead-lettered writes that wait for an operator");
     describe_gauge!(CREDITS, Unit::Count, "Credits of the bridge's key page");
     describe_gauge!(SPENT, Unit::Count, "Credits counted against the budget of this UTC day");
     describe_gauge!(EXHAUSTED, Unit::Count, "1 while writes wait for the next day's credit budget");

@@ -233,7 +233,7 @@ impl Executor {
                 component = "execution",
                 gas_limit,
                 gas_limit_max,
-                "Transaction is refused, its gas is above the limit"
+                "Transaction rejected: its gas exceeds the limit"
             );
         }
         envelope::check(rules, signed)

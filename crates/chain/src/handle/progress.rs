@@ -236,7 +236,7 @@ impl Progress {
         let mut facts = self.facts();
         facts.round_began = None;
         if facts.hindrance.take().is_some() {
-            tracing::info!(component = "chain", "Chain goes on");
+            tracing::info!(component = "chain", "Chain resumed");
         }
     }
 

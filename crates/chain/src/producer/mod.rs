@@ -119,7 +119,7 @@ impl<'s> Producing<'s> {
                     tracing::warn!(
                         component = "chain",
                         height,
-                        "A peer has blocks that this store lacks; they are taken first"
+                        "A peer has blocks that this store lacks; fetching them first"
                     );
                     let (following, mut heights) =
                         (Following::new(self.shared), self.shared.progress.heights());
@@ -211,7 +211,7 @@ impl BlockMaker {
                 StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
             )) = &error
             {
-                tracing::info!(component = "chain", %error, "Block is made anew");
+                tracing::info!(component = "chain", %error, "Rebuilding the block");
                 return Ok(());
             }
             return Err(error);
@@ -326,7 +326,7 @@ impl BlockMaker {
         }
         let (shared, own) = (Arc::clone(shared), Account(shared.key.public().to_bytes()));
         let genesis = compute(move || genesis(&shared, own)).await??;
-        tracing::info!(component = "chain", accounts = genesis.accounts.len(), "Chain begins");
+        tracing::info!(component = "chain", accounts = genesis.accounts.len(), "Chain started");
         Ok(Some(self.shared.ledger.begin(Arc::new(genesis)).await?))
     }
 }

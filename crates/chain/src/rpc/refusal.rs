@@ -142,7 +142,7 @@ impl From<DecodeError> for Refusal {
 
 impl From<StateError> for Refusal {
     fn from(error: StateError) -> Self {
-        tracing::warn!(component = "api", %error, "The chain's state gives no answer");
+        tracing::warn!(component = "api", %error, "Failed to read the chain's state");
         Self::new(ChainCode::State, "cannot read the chain's state; see the node's log")
     }
 }
@@ -158,7 +158,7 @@ impl From<ExecutionFault> for Refusal {
             | ExecutionFault::Engine(_)
             | ExecutionFault::Invalid { .. }
             | ExecutionFault::Threads(_) => {
-                tracing::error!(component = "api", %fault, "The chain can't answer");
+                tracing::error!(component = "api", %fault, "The chain failed to serve a request");
                 Self::new(ChainCode::Internal, "internal error; see the node's log")
             }
         }
@@ -181,7 +181,7 @@ impl From<bridge::StoreError> for Refusal {
 
 impl From<JoinError> for Refusal {
     fn from(error: JoinError) -> Self {
-        tracing::error!(component = "api", %error, "An answer of the chain broke off");
+        tracing::error!(component = "api", %error, "A chain response was interrupted");
         Self::new(ChainCode::Internal, "internal error; see the node's log")
     }
 }

@@ -215,7 +215,7 @@ impl Reader {
         let stored = match self.shared.ledger.line.read(self.next, place).await {
             Ok(stored) => stored?,
             Err(error) => {
-                tracing::warn!(component = "chain", height = self.next, %error, "Block can't be given to another node");
+                tracing::warn!(component = "chain", height = self.next, %error, "Failed to serve a block to a peer");
                 return None;
             }
         };

@@ -175,7 +175,7 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     if config.roles.has(Role::GATEWAY) && config.api.auth.jwt_secret.is_none() {
         tracing::warn!(
             component = "node",
-            "JWT_SECRET (api.auth.jwt_secret) is not set: tokens are refused, clients come in with API keys alone"
+            "JWT_SECRET (api.auth.jwt_secret) is not set: tokens are rejected, and only API keys are accepted"
         );
     }
     // Watched before anything is opened, so that a stop signal during the start is not lost.

@@ -257,7 +257,7 @@ pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<Tes
         .await;
     }
     assert!(refused.into_inner() <= 2, "old connections were used on");
-    node.until_said("Database takes writes again").await;
+    node.until_said("Database accepts writes again").await;
     let said = node.said();
     let alarms: Vec<_> = said.lines().filter(|line| line.contains("Database is read-only")).collect();
     assert!(alarms.len() == 1 && alarms[0].contains("ERROR"), "{said}");

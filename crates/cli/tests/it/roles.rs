@@ -243,7 +243,7 @@ pub(crate) async fn requests_are_logged_where_that_is_wanted(site: Arc<TestSite>
         (spec("data").env("LOG_REQUESTS", "true").start().await, spec("silent").start().await);
     let logged = |node: &Node| {
         let mut lines = json_lines(&node.said());
-        lines.retain(|line| line["message"] == "Request answered");
+        lines.retain(|line| line["message"] == "Request completed");
         lines
     };
     for node in [&node, &silent] {

@@ -113,7 +113,7 @@ pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) 
     );
     assert_eq!(alone.get("/health").await.status, 200);
     until(async || one_chain(&api).await["state"] == "away").await;
-    node.until_said("Chain can't be asked").await;
+    node.until_said("Failed to query the chain").await;
     let told = alone.get("/status").await.json();
     assert!(told["chain 31337"]["last_error"].is_string(), "{told}");
     assert_eq!(told["chain 31337"]["block"]["number"], height);

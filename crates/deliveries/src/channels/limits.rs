@@ -89,7 +89,7 @@ impl ReceiverLimits {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!(component = "triggers", %error, "A receiver's wish to wait can't be kept");
+                    tracing::warn!(component = "triggers", %error, "Failed to store a receiver's Retry-After");
                     return;
                 }
             }

@@ -391,7 +391,7 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
 async fn return_probes(runner: &AttemptRunner, keys: [BreakerKey; 2]) {
     let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
     if let Err(error) = runner.breakers.return_probes(probes).await {
-        tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
+        tracing::warn!(component = "triggers", %error, "Failed to report deliveries to circuit breakers");
     }
 }
 
@@ -403,7 +403,7 @@ async fn begin_unfinished(runner: &AttemptRunner, job: &PreparedJob) -> bool {
             Ok(true) => return true,
             Ok(false) => (Duration::ZERO, ReturnReason::Lost),
             Err(error) => {
-                tracing::warn!(component = "triggers", %error, "An unfinished job can't be begun, retrying");
+                tracing::warn!(component = "triggers", %error, "Failed to start an unfinished job, retrying");
                 (BUSY_PAUSE, ReturnReason::Busy)
             }
         };

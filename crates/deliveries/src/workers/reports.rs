@@ -124,10 +124,10 @@ impl ReportWriter {
                 log_trouble(&error);
                 tokio::time::sleep(backoff.next_delay()).await;
             } else if report.attempt.take().is_some() {
-                tracing::error!(component = "triggers", %job_id, %error, "An attempt can't be kept, its job's end is written without it");
+                tracing::error!(component = "triggers", %job_id, %error, "Failed to store an attempt; its job's outcome is written without it");
                 report.error = report.error.take().map(|_| "the attempt cannot be recorded".to_owned());
             } else {
-                tracing::error!(component = "triggers", %job_id, %error, "A job's end can't be written, it is delivered again when its lease ends");
+                tracing::error!(component = "triggers", %job_id, %error, "Failed to write a job's outcome; it is delivered again when its lease expires");
                 return self.held_claims.release(job_id, conclusion.report.claim);
             }
         }
@@ -155,7 +155,7 @@ impl ReportWriter {
             close_orphaned(&self.context, opened).await
         };
         if let Err(error) = told.await {
-            tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
+            tracing::warn!(component = "triggers", %error, "Failed to report deliveries to circuit breakers");
         }
         if let Some(queue) = &self.context.queue
             && !buried.is_empty()

@@ -54,7 +54,7 @@ pub(crate) async fn renew_leases(context: Arc<DeliveryContext>, held_claims: Arc
         tokio::time::sleep(pause).await;
         pause = period;
         if let Err(error) = renew_leases_once(&context, &held_claims).await {
-            tracing::warn!(component = "triggers", %error, "Claims of jobs can't be prolonged, retrying");
+            tracing::warn!(component = "triggers", %error, "Failed to renew job claims, retrying");
             pause = period.min(PERIOD);
         }
     }
@@ -103,7 +103,7 @@ pub(crate) async fn look_after(
             Err(error) => {
                 reclaims_from = Instant::now() + RECLAIM_DELAY;
                 if !std::mem::replace(&mut is_away, true) {
-                    tracing::warn!(component = "triggers", %error, "Jobs can't be looked after, retrying");
+                    tracing::warn!(component = "triggers", %error, "Job maintenance failed, retrying");
                 }
             }
         }

@@ -178,7 +178,7 @@ impl DatabaseState {
             StoreError::SchemaChanged => Self::IncompatibleSchema,
             StoreError::Rewound => Self::Rewound,
             error => {
-                tracing::warn!(component = "api", %error, "Database answers and takes no writes");
+                tracing::warn!(component = "api", %error, "Database responds but rejects writes");
                 Self::RefusesWrites
             }
         }

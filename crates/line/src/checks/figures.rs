@@ -44,7 +44,7 @@ pub struct Figures {
     pub events_received: u64,
     /// Events that were rejected, by reason.
     pub events_rejected: BTreeMap<String, u64>,
-    /// Calls that the store refused, by kind.
+    /// Store errors, by kind.
     pub store_errors: BTreeMap<String, u64>,
 }
 

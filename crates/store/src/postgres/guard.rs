@@ -198,18 +198,14 @@ impl Guard {
         // After a fail-over only the old connections refuse, and they are retired already.
         let Ok(Some(cause)) = probe_writes(sessions).await else { return };
         self.set_read_only(true);
-        tracing::error!(
-            component = "store",
-            cause,
-            "Database is read-only, writes are refused until that ends"
-        );
+        tracing::error!(component = "store", cause, "Database is read-only; writes are rejected");
         loop {
             tokio::time::sleep(READ_ONLY_PAUSE).await;
             let found = probe_writes(sessions).await;
             // Without an answer the pool renews its connections itself: they may hold the server's last places.
             self.set_read_only(matches!(found, Ok(Some(_))));
             if matches!(found, Ok(None)) {
-                tracing::info!(component = "store", "Database takes writes again");
+                tracing::info!(component = "store", "Database accepts writes again");
                 return;
             }
         }

@@ -63,7 +63,7 @@ async fn hear_all(pool: &PgPool, tail: &Tail, changes: &Changes, guard: &Guard, 
                 if !guard.is_read_only() {
                     // The first to notice a database that is gone, before any caller does.
                     guard.suspect();
-                    tracing::warn!(component = "store", error = %ended, "Notifications broke off, polling until they are back");
+                    tracing::warn!(component = "store", error = %ended, "Notifications were interrupted; polling until they resume");
                 }
             }
             Err(error) => tracing::debug!(component = "store", %error, "No notifications yet"),

@@ -204,7 +204,7 @@ impl Writer {
             if let Err(StoreError::Full(problem)) = &result
                 && gate.set(Room::Full)
             {
-                tracing::error!(component = "store", %problem, "Disk full, no events are taken until there is room");
+                tracing::error!(component = "store", %problem, "Disk full; events are rejected until space is freed");
             }
             if let Err(error @ StoreError::OutcomeUnknown(_)) = &result {
                 connection.report_failed_write(error);

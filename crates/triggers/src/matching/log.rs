@@ -78,7 +78,7 @@ impl Log {
         self.begin(1).end(EventEnd::Panicked);
         tracing::error!(
             component = "triggers", %stream, cause, rest_secs,
-            "Matching of a stream broke off, it is started again"
+            "Matching of a stream failed and is restarted"
         );
     }
 
@@ -109,7 +109,7 @@ impl Log {
         counter!(SET_ASIDE).increment(1);
         tracing::error!(
             component = "triggers", %event_id, sequence_number, problem,
-            "Event can't be matched and is set aside, the ones behind it go on"
+            "Event can't be matched and is set aside; later events are still matched"
         );
     }
 
@@ -162,7 +162,7 @@ impl Log {
             component = "triggers",
             found,
             poll_ms,
-            "Polling fallback: looks every {poll_ms} ms, {found} events found by it since the last such line"
+            "Polling fallback: polls every {poll_ms} ms, found {found} events since the last report"
         );
     }
 

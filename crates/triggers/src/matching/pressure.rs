@@ -245,7 +245,7 @@ impl Pressure {
         }
         // A queue that swings about a limit is worth a line a minute.
         if level < before && level == Level::High {
-            tracing::warn!(component = "triggers", waiting, "Queue drains, matching goes on");
+            tracing::warn!(component = "triggers", waiting, "Queue is draining; matching resumed");
         } else {
             match level {
                 Level::Normal => tracing::info!(component = "triggers", waiting, "Queue is normal again"),
