@@ -30,7 +30,7 @@ mod one_engine {
     }
 
     mod postgres {
-        tests! { Postgres: rewinds { numbers_that_another_node_reused_are_found, } }
+        tests! { Postgres: rewinds { numbers_that_another_node_reused_are_found, a_replay_is_remembered, } }
     }
 }
 
@@ -278,4 +278,20 @@ async fn numbers_that_another_node_reused_are_found(site: Arc<TestSite>) {
     assert_eq!(verdict(&site, &late, "lost records").await, "superseded");
     assert_eq!(verdict(&site, &late, "current records").await, "verified");
     assert_eq!(author.ingest(&unaware.api(), &author.events(1)).await.sequence_start, Some(7));
+}
+
+async fn a_replay_is_remembered(site: Arc<TestSite>) {
+    let (first, second) = (site.node("data").start().await, site.node("second").start().await);
+    let author = Author::known_to(&first.api()).await;
+    author.grow(&first.api(), 1).await;
+    let events = author.events(2);
+    for node in [&first, &second] {
+        author.ingest(&node.api(), &events).await;
+    }
+    stop(first).await;
+    stop(second).await;
+    rewind_to_first_event(&site).await;
+    let second = site.node("second").start().await;
+    let [record] = records(&site, &second, &author).await.try_into().unwrap();
+    assert_eq!(survivor(&record, &author), json!([1, 3]));
 }

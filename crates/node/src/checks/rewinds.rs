@@ -73,6 +73,10 @@ fn rewind(facts: &Facts) -> Finding {
 fn replication(facts: &Facts) -> Finding {
     match &facts.replication {
         Err(reason) => Finding::skipped(reason),
+        Ok(Some(Replication { standbys: 0, is_synchronous: true })) => Finding::fail(
+            "commits wait for a synchronous standby, but none is connected, so every write is stalled",
+            "start the standby; if it is lost, clear synchronous_standby_names on the primary until you have replaced it",
+        ),
         Ok(None | Some(Replication { standbys: 0, .. })) => Finding::nothing("no standby is connected"),
         Ok(Some(Replication { is_synchronous: true, .. })) => Finding::ok("commits wait for a standby"),
         Ok(Some(Replication { standbys, .. })) => Finding::warn(

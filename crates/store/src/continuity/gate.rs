@@ -13,8 +13,8 @@ use sqlx::{PgConnection, Row as _};
 use tokio::sync::watch;
 
 use super::{FENCE, Mark, marks};
-use crate::StoreError;
 use crate::events::sequencing::Sequenced;
+use crate::{AppendReport, StoreError};
 
 /// The commits that are compared on every check. More than one, because responses can overtake each other.
 const LATEST_MAX: usize = 32;
@@ -187,18 +187,29 @@ impl Gate {
             return;
         }
         for mark in marks {
-            if memory.cached(mark.stream).is_none_or(|known| known.number < mark.number) {
-                memory.cache(mark);
-                if memory.unsynced.len() >= UNSYNCED_MAX {
-                    // The newest marks matter most, because any rewind loses them first.
-                    memory.unsynced.clear();
-                }
-                memory.unsynced.insert(mark.stream, mark);
+            if memory.raise(mark) {
                 last = Some(mark);
             }
         }
         if let Some(mark) = last {
             memory.push_latest(mark);
+        }
+    }
+
+    /// Remembers an append. A replay counts too: after `OUTCOME_UNKNOWN`, it is the event's only acknowledgement.
+    pub(crate) fn acknowledge_report(&self, report: &AppendReport) {
+        self.acknowledge_replays(Mark::of_replays(report));
+        self.acknowledge(Mark::of_new_events(report));
+    }
+
+    fn acknowledge_replays(&self, marks: impl IntoIterator<Item = Mark>) {
+        for mark in marks {
+            let mut memory = self.memory();
+            // Old events must not displace the latest commits.
+            let is_recent = memory.latest.get(LATEST_MAX - 1).is_none_or(|oldest| oldest.at <= mark.at);
+            if memory.fence.is_some() && memory.raise(mark) && is_recent {
+                memory.push_latest(mark);
+            }
         }
     }
 
@@ -236,6 +247,20 @@ impl Gate {
 impl Memory {
     fn cached(&self, stream: StreamId) -> Option<Mark> {
         self.recent.iter().find_map(|generation| generation.get(&stream)).copied()
+    }
+
+    /// Returns false if the stream already has a later mark.
+    fn raise(&mut self, mark: Mark) -> bool {
+        if self.cached(mark.stream).is_some_and(|known| known.number >= mark.number) {
+            return false;
+        }
+        self.cache(mark);
+        if self.unsynced.len() >= UNSYNCED_MAX {
+            // The newest marks matter most, because any rewind loses them first.
+            self.unsynced.clear();
+        }
+        self.unsynced.insert(mark.stream, mark);
+        true
     }
 
     fn cache(&mut self, mark: Mark) {
@@ -285,6 +310,18 @@ mod tests {
         gate.acknowledge([mark(1, 3), mark(1, 2)]);
         gate.synced(&syncing);
         assert_eq!(gate.unsynced(), [mark(1, 3)]);
+    }
+
+    #[test]
+    fn replays_of_old_events_do_not_displace_the_latest_commits() {
+        let gate = Gate::default();
+        let at = |micros, mark| Mark { at: Timestamp::from_micros(micros), ..mark };
+        gate.arm(0, (0..32).map(|store| at(10, mark(store, 1))).collect());
+        let latest = gate.latest();
+        gate.acknowledge_replays((100..200).map(|store| at(9, mark(store, 1))));
+        assert_eq!((gate.latest(), gate.unsynced().len()), (latest, 100));
+        gate.acknowledge_replays([at(11, mark(0, 2))]);
+        assert_eq!(gate.latest()[0], at(11, mark(0, 2)));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! that an audit reports.
 
 use bowline_types::{StreamId, Timestamp};
-use bowline_ves::{Hash, VerifiedEvent, receipt_hash};
+use bowline_ves::{Hash, Receipt, VerifiedEvent, receipt_hash};
 use rusqlite::{Connection, OptionalExtension as _};
 use serde::{Deserialize, Serialize};
 use sqlx::PgConnection;
@@ -59,18 +59,26 @@ impl Mark {
         Some(Self { stream: envelope.stream, number: head, at, receipt_hash: Some(hash) })
     }
 
+    fn of_receipt(receipt: &Receipt) -> Self {
+        let Receipt { stream, sequence_number: number, sequenced_at: at, receipt_hash, .. } = *receipt;
+        Self { stream, number, at, receipt_hash: Some(receipt_hash) }
+    }
+
     /// The last new event of each run of one stream.
-    pub(crate) fn of_report(report: &AppendReport) -> impl Iterator<Item = Self> {
+    pub(super) fn of_new_events(report: &AppendReport) -> impl Iterator<Item = Self> {
         let mut following = None;
         report.outcomes.iter().rev().filter_map(move |outcome| match outcome {
             AppendOutcome::Accepted(receipt) if following.replace(receipt.stream) != Some(receipt.stream) => {
-                Some(Self {
-                    stream: receipt.stream,
-                    number: receipt.sequence_number,
-                    at: receipt.sequenced_at,
-                    receipt_hash: Some(receipt.receipt_hash),
-                })
+                Some(Self::of_receipt(receipt))
             }
+            _ => None,
+        })
+    }
+
+    /// The events that were sent again.
+    pub(super) fn of_replays(report: &AppendReport) -> impl Iterator<Item = Self> {
+        report.outcomes.iter().filter_map(|outcome| match outcome {
+            AppendOutcome::Replayed(receipt) => Some(Self::of_receipt(receipt)),
             _ => None,
         })
     }

@@ -3,9 +3,10 @@
 import json
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from deployment import check, until
-from organization import action, trigger
+from organization import SECRET, action, trigger
 
 from episodes.stories import (
     APPROVE,
@@ -315,7 +316,29 @@ def episode_alone_a_promotion_without_a_loss_is_recorded(org):
     yield
 
 
+def episode_alone_a_resent_event_waits_for_the_standby(org):
+    site, database = org.site, org.site.database
+    event = {"specversion": "1.0", "id": "resent", "source": "/shop", "type": "note", "data": {}}
+    headers = {"Authorization": f"Bearer {SECRET}", "Content-Type": "application/cloudevents+json"}
+    org.api("POST", org.source["path"], event, headers)
+    database.kill(database.standby)
+    with ThreadPoolExecutor() as pool:
+        resent = pool.submit(site.nodes[0].request, "POST", org.source["path"], event, headers)
+        try:
+            health = doctor(site, "replication")
+            is_acknowledged = resent.done() and not resent.exception() and resent.result()[0] in range(200, 300)
+        finally:
+            database.launch(database.standby)
+    site.wait_until_ready()
+    check(not is_acknowledged, "an event was acknowledged without a standby")
+    check(health == "fail", "the doctor ignores the missing standby")
+    yield
+    org.api("POST", org.source["path"], event, headers)
+    check(len(org.events("shop.note", org.source["store_id"])) == 1, "the event was stored twice")
+
+
 for _episode in (
+    episode_alone_a_resent_event_waits_for_the_standby,
     episode_alone_an_asynchronous_failover_halts_until_it_is_accepted,
     episode_alone_a_halt_ends_when_the_data_returns,
     episode_alone_a_reloaded_dump_keeps_restrictions,

@@ -13,7 +13,6 @@ use async_trait::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 
-use crate::continuity::Mark;
 use crate::events::postgres::append::Append;
 use crate::events::prepared::PreparedBatch;
 use crate::events::records::{
@@ -56,7 +55,7 @@ impl EventStore for PostgresStore {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);
         }
         let report = self.counted(appended)?;
-        self.continuity.acknowledge(Mark::of_report(&report));
+        self.continuity.acknowledge_report(&report);
         record_append(began.elapsed(), report.written());
         self.tell_planner(report.outcomes.len() as u64);
         self.wake(&report.heads);

@@ -16,7 +16,6 @@ use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::Connection;
 
-use crate::continuity::Mark;
 use crate::events::prepared::{Plan, PreparedBatch};
 use crate::events::records::{
     AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch,
@@ -45,7 +44,7 @@ impl EventStore for SqliteStore {
         let append = move |connection: &mut Connection| {
             let began = Instant::now();
             let report = append::append(connection, (&heard, &gate), &filter, prepared)?;
-            gate.acknowledge(Mark::of_report(&report));
+            gate.acknowledge_report(&report);
             metrics::record_append(began.elapsed(), report.written());
             // Here and not where the answer is awaited: the caller may be gone, and the followers still wait.
             for (stream, head) in &report.heads {
