@@ -88,6 +88,7 @@ pub(super) async fn findings(
 fn readiness(api: &Api, node: &NodeFacts) -> Answer {
     let has_room = api.line.store.gate().map_or(Room::Enough, WriteGate::room) == Room::Enough;
     let obstacle = match &node.store {
+        _ if api.line.store.engine().continuity().is_closed() => Some(Obstacle::Rewound),
         store if !store.reachable => Some(Obstacle::DatabaseUnavailable),
         store if !store.writable => Some(Obstacle::DatabaseReadOnly),
         _ if !has_room => Some(Obstacle::DiskFull),

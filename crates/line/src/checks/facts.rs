@@ -56,6 +56,8 @@ pub enum Obstacle {
     NotANode,
     /// The database answers and takes no writes.
     DatabaseReadOnly,
+    /// The database has lost acknowledged data.
+    Rewound,
     /// The node's binary cannot use the database's schema.
     IncompatibleSchema,
     /// The database does not answer.

@@ -56,6 +56,10 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                     "connect the node to the primary (DATABASE_URL), or turn off `default_transaction_read_only`; if the \
                      log shows `Disk error`, repair the disk and the node recovers automatically",
                 ),
+                Some(Obstacle::Rewound) => (
+                    "the node has halted, because its database has lost acknowledged data",
+                    "see `bowline rewind status`",
+                ),
                 Some(Obstacle::IncompatibleSchema) => (
                     "the database's schema has changed, and the node cannot use it",
                     "run the release that matches the schema on this node; see docs/operations/upgrading.md",
@@ -64,7 +68,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                     "the node's database does not respond; the node returns 503 and recovers automatically",
                     "start the database, and check DATABASE_URL with `bowline config check`; the last `Database does not \
                      answer` log entry shows the cause, such as a certificate error; for `too many connections` see the \
-                     check db_connections",
+                     check db_connections, and if it is running, the check replication",
                 ),
                 Some(Obstacle::DiskFull) => (
                     "the data folder's disk is nearly full: events are rejected with 507, but reads still work",

@@ -90,6 +90,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ),
         ("ready", not_ready(Obstacle::DatabaseUnavailable), Status::Fail, "start the database"),
         ("ready", not_ready(Obstacle::DatabaseReadOnly), Status::Fail, "connect the node to the primary"),
+        ("ready", not_ready(Obstacle::Rewound), Status::Fail, "rewind status"),
         ("ready", not_ready(Obstacle::DiskFull), Status::Fail, "--check disk_space"),
         ("ready", not_ready(Obstacle::WorkStopped), Status::Warn, "`stopped`"),
         ("ready", not_ready(Obstacle::Draining), Status::Fail, "bowline serve"),

@@ -190,6 +190,7 @@ async fn ready(client: &Client) -> Fact<Answer> {
     let obstacle = match status {
         200 => None,
         _ if failing.contains(&"schema") => Some(Obstacle::IncompatibleSchema),
+        _ if failing.contains(&"rewind") => Some(Obstacle::Rewound),
         _ if refuses_writes.is_some() => Some(Obstacle::DatabaseReadOnly),
         _ if failing.contains(&"database") => Some(Obstacle::DatabaseUnavailable),
         _ if failing.contains(&"disk") => Some(Obstacle::DiskFull),
