@@ -100,7 +100,7 @@ impl WebhookAction {
         let method = method(&mut reader);
         let address = address(&mut reader, names, http);
         let constant_url = address.as_ref().and_then(|(url, base)| constant_url(&mut reader, url, base));
-        let headers = headers(&mut reader);
+        let headers = headers(&mut reader, names);
         let body = body(&mut reader, names, &method);
         let time_max = Duration::from_secs(reader.number("timeout_seconds", (1, 300), 30));
         let expected = expected(&mut reader);
@@ -366,7 +366,7 @@ fn has_dot_segments(address: &str) -> bool {
     path.split(['/', '\\']).any(|segment| segment == "." || segment == "..")
 }
 
-fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
+fn headers(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Some(value) = reader.get("headers") else { return headers };
     let Some(given) = value.as_object().filter(|given| given.len() <= HEADERS_MAX) else {
@@ -385,6 +385,14 @@ fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
             continue;
         };
         let value = value.as_str().filter(|value| value.len() <= HEADER_BYTES_MAX);
+        let is_template = |text: &str| text.split_once("{{").is_some_and(|(_, rest)| rest.contains("}}"));
+        if value.is_some_and(is_template) && !matches!(names, TemplateNames::Stored) {
+            reader.refuse(
+                &key,
+                "is sent as written and cannot be a template; put the value in the URL or the body",
+            );
+            continue;
+        }
         match value.and_then(|value| HeaderValue::from_str(value).ok()) {
             Some(mut value) => {
                 value.set_sensitive(true);
@@ -444,6 +452,18 @@ fn old_secrets_until(reader: &mut SettingsReader<'_>) -> Option<Timestamp> {
 mod tests {
     use super::*;
     use crate::guard::AllowList;
+
+    #[test]
+    fn a_template_in_a_header_is_rejected_unless_it_is_stored() {
+        let http = GuardedClient::new(AllowList::default());
+        let is_valid = |value: &str, names| {
+            let config = serde_json::json!({ "url": "https://example.com", "headers": { "X-Note": value } });
+            WebhookAction::parse(config.as_object().unwrap(), names, &http).is_ok()
+        };
+        assert!(!is_valid("a {{ text }}", TemplateNames::Any));
+        assert!(is_valid("a {{ text }}", TemplateNames::Stored));
+        assert!(is_valid(r#"{"a":{"b":1}}"#, TemplateNames::Any));
+    }
 
     #[test]
     fn an_address_is_judged_as_it_is_sent() {
