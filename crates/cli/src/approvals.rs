@@ -206,7 +206,7 @@ fn with_advice(failure: Failure) -> Failure {
 
 async fn dispatch(context: &Context, options: Options) -> Outcome {
     let Options { mut listener, command } = options;
-    if listener.approvals_url.is_none() && !matches!(command, Command::Key { .. }) {
+    if !matches!(command, Command::Key { .. }) {
         listener.prefer_main_address(context, &command).await?;
     }
     program::choose(Program { url: "--approvals-url or BOWLINE_APPROVALS_URL", ..BOWLINE });
@@ -256,6 +256,9 @@ impl Listener {
     /// Selects the main address if it serves approvals, and there the saved tenant if the API key needs an organization.
     async fn prefer_main_address(&mut self, context: &Context, command: &Command) -> Result<(), Failure> {
         let url = parse_url(&format!("{}/approvals", context.server())).map_err(Failure::usage)?;
+        if self.approvals_url.as_ref().is_some_and(|chosen| *chosen != url) {
+            return Ok(());
+        }
         let response = context.client_at(&url)?.answer(&self.get(&["auth", "me"])).await;
         let Ok((status @ (200 | 400 | 401 | 403 | 429 | 503), _)) = response else { return Ok(()) };
         self.approvals_url = Some(url);

@@ -49,6 +49,10 @@ impl ActionRoutes {
 
 fn api_error(error: CallError) -> ApiError {
     match error {
+        CallError::Invalid { field, problem } if field == "id" => ApiError::field(&field, problem)
+            .with_details(
+                json!({ "field": field, "fix": "see the call's state with `bowline calls show ID`" }),
+            ),
         CallError::Invalid { field, problem } => ApiError::field(&field, problem),
         CallError::NotFound(message) => ApiError::new(Code::ResourceNotFound, message)
             .with_details(json!({ "fix": "see `bowline actions list` and `bowline calls list`" })),

@@ -37,7 +37,15 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
     let stored = api.find(Kind::Action, &resource.name).await?;
     let is_redefined =
         stored.as_ref().is_some_and(|stored| stored["definition_hash"] != data["definition_hash"]);
+    let callers = |action: &Value| action["callers"].as_array().cloned().unwrap_or_default();
+    let mut removed = stored.as_ref().map(callers).unwrap_or_default();
+    removed.retain(|caller| !callers(&data).contains(caller));
     let mut plan = Plan::new(stored, body, &comparable(&data), comparable);
+    for caller in removed.iter().map(text) {
+        plan.warnings.push(format!(
+            "{caller} is removed from the callers; unsent calls of unlisted callers are never sent"
+        ));
+    }
     if changed && plan.stored.is_some() && plan.differences.is_empty() {
         plan.differences.push(super::Difference::hidden("secrets"));
     }

@@ -84,6 +84,7 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
             None => return Err(unavailable(context, listener, &current, to).await),
         },
     };
+    show::warn_if_restored(&current);
     let response = take(context, listener, &current, to_state, comment).await?;
     if current.is_draft() {
         warn_if_blocked(context, listener, target.id).await;
@@ -229,7 +230,8 @@ fn select(current: &Approval, verb: Verb) -> Result<u8, Failure> {
                 current.blocked_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
             Err(Failure::no(format!("you may not take this action in the approval's current state{reason}"))
                 .next(format!(
-                    "view it with `bowline approvals instances {}`; pass --to STATE to get the node's reason",
+                    "view it with `bowline approvals instances {}`; pass --to STATE to get the node's reason. To decide as a \
+                     person, pass the token of `bowline approvals sign-in` in --api-key",
                     current.id
                 )))
         }

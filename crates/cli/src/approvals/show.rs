@@ -108,7 +108,18 @@ pub(super) fn instances(data: Vec<Approval>) -> Result<(), Failure> {
             joined(instance.available_transitions.iter().map(|one| one.name.clone())),
         ]
     };
-    output::table(["id", "title", "status", "asked by", "due", "you may"], data.iter().map(row))
+    output::table(["id", "title", "status", "asked by", "due", "you may"], data.iter().map(row))?;
+    data.iter().for_each(warn_if_restored);
+    Ok(())
+}
+
+pub(super) fn warn_if_restored(request: &Approval) {
+    if let Some(at) = request.restored_at {
+        output::talk(&format!(
+            "warning: request {} may have been decided and acted on before the database was rewound at {at}",
+            request.id
+        ));
+    }
 }
 
 pub(super) fn instance(data: Approval) -> Result<(), Failure> {

@@ -130,7 +130,8 @@ def episode_a_doubtful_call_is_never_repeated(org):
     yield
     ends(org, retried, "succeeded")
     sent(keyed, 5)
-    check(org.request("POST", f"calls/{lost['id']}/retry", {})[0] == 400, "an unknown call can be retried")
+    status, response = org.request("POST", f"calls/{lost['id']}/retry", {})
+    check(status == 400 and "calls show" in str(response), f"retrying an unknown call gives {response}")
     for doubtful, state in ((lost, "succeeded"), (failed, "failed")):
         org.api("POST", f"calls/{doubtful['id']}/resolve", {"as": state, "reason": "see the statement"})
         ends(org, doubtful, state)
@@ -182,6 +183,18 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
     (story,) = org.api("GET", "stories?status=needs_attention")["data"]
     check("calls cancel" in story["problems"][0]["fix"], f"the fix cannot work: {story}")
     sent(receiver, 0)
+
+
+def episode_edits_that_would_mislead_are_reported(org):
+    url = org.receiver().url
+    noted = {**action("rest", url=url, headers={"X-Note": "{{ text }}"}), "callers": ["client:*"]}
+    status, response = org.request("PUT", "actions/note", noted)
+    check(status == 400 and "X-Note" in str(response), f"a header's template would be sent as text: {response}")
+    note = {**action("rest", url=url), "name": "note"}
+    org.apply(actions=[{**note, "callers": ["agent:a", "agent:b"]}])
+    yield
+    (changed,) = org.apply(actions=[{**note, "callers": ["agent:b"]}])["resources"]
+    check("agent:a" in str(changed["warnings"]), f"the removed caller is not named: {changed}")
 
 
 def episode_an_approved_payment_cannot_be_bypassed(org):
