@@ -1,9 +1,13 @@
-//! Writes CSV (RFC 4180) in which no cell is a formula.
+//! Writes CSV (RFC 4180) in which no cell is a formula. [`Table`] reads it.
 //!
 //! Quoting does not stop a spreadsheet from evaluating `=1+1`, so such a cell gets a leading apostrophe. A plain negative number
 //! is not a formula and stays a number.
 
+mod table;
+
 use csv::{QuoteStyle, Terminator, WriterBuilder};
+
+pub use self::table::Table;
 
 /// Which cells are quoted. Each released export keeps its style.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,128 @@
+//! Reads CSV with a row of headings, as spreadsheets save it in any locale.
+//!
+//! The delimiter is a comma, a semicolon or a tab, or the one in Excel's `sep=` line. Cells are trimmed and blank rows skipped.
+//! A row with too many or too few cells is an error, because its values may be in the wrong columns.
+
+use csv::ReaderBuilder;
+
+const COLUMNS_MAX: usize = 500;
+
+/// A whole file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Table {
+    /// The first row.
+    pub headings: Vec<String>,
+    /// The other rows, each with the number of its first line and as many cells as there are headings.
+    pub rows: Vec<(usize, Vec<String>)>,
+}
+
+impl Table {
+    /// Decodes and parses a file.
+    ///
+    /// # Errors
+    /// What is wrong with it, and where.
+    pub fn parse(bytes: &[u8], rows_max: usize) -> Result<Self, String> {
+        if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+            return Err("it is a workbook; save it as CSV UTF-8".to_owned());
+        }
+        let text = crate::decode(bytes)
+            .map_err(|error| error.to_string())?
+            .replace("\r\n", "\n")
+            .replace('\r', "\n");
+        let (delimiter, body) = match text.as_bytes() {
+            [b's', b'e', b'p', b'=', delimiter, b'\n', rest @ ..] => (*delimiter, rest),
+            all => (delimiter_of(&text), all),
+        };
+        let mut reader =
+            ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(body);
+        let mut table = Self { headings: Vec::new(), rows: Vec::new() };
+        let mut record = csv::StringRecord::new();
+        let (mut number, mut counted) = (1, 0);
+        while reader.read_record(&mut record).map_err(|error| error.to_string())? {
+            // A record's position precedes the blank lines that the reader skipped.
+            let end = reader.position().byte() as usize;
+            let source = &body[counted..end];
+            let blank = source.iter().take_while(|byte| **byte == b'\n').count();
+            let first = number + blank;
+            (number, counted) = (number + source.iter().filter(|byte| **byte == b'\n').count(), end);
+            if source.iter().filter(|byte| **byte == b'"').count() % 2 == 1
+                && record.iter().any(|cell| cell.contains('\n'))
+            {
+                return Err(format!("row {first} has a quotation mark that is not closed"));
+            }
+            if record.len() > COLUMNS_MAX {
+                return Err(format!("row {first} has more than {COLUMNS_MAX} columns"));
+            }
+            table.push(first, record.iter().map(|cell| cell.trim().to_owned()).collect())?;
+            if table.rows.len() > rows_max {
+                return Err(format!("it has more than {rows_max} rows"));
+            }
+        }
+        if table.headings.is_empty() { Err("it is empty".to_owned()) } else { Ok(table) }
+    }
+
+    fn push(&mut self, number: usize, mut cells: Vec<String>) -> Result<(), String> {
+        let (found, expected) = (cells.len(), self.headings.len());
+        while cells.last().is_some_and(String::is_empty) {
+            cells.pop();
+        }
+        if cells.is_empty() {
+            return Ok(());
+        }
+        if expected == 0 {
+            self.headings = cells;
+        } else if found < expected || cells.len() > expected {
+            return Err(format!("row {number} has {found} cells, but there are {expected} headings"));
+        } else {
+            cells.resize(expected, String::new());
+            self.rows.push((number, cells));
+        }
+        Ok(())
+    }
+}
+
+/// The most frequent candidate outside quotes in the first line with text.
+fn delimiter_of(text: &str) -> u8 {
+    let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
+    let count = |candidate: &u8| {
+        line.split('"').step_by(2).flat_map(str::bytes).filter(|byte| byte == candidate).count()
+    };
+    [b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b',')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_way_of_saving_gives_the_same_table() {
+        let expected = Table::parse("a,b\n\"Müller, Ann\",\n".as_bytes(), 9).unwrap();
+        assert_eq!(expected.rows, [(2, vec!["Müller, Ann".to_owned(), String::new()])]);
+        let utf16: Vec<u8> =
+            "\u{feff}a\tb\r\nMüller, Ann\t\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let texts = [
+            "\u{feff}a;b;;\r\n Müller, Ann ;;;\r\n;;;\r\n\r\n",
+            "sep=|\r\na|b\r\nMüller, Ann|",
+            "a;b\rMüller, Ann;\r",
+        ];
+        for bytes in texts.map(str::as_bytes).into_iter().chain([&utf16[..]]) {
+            assert_eq!(Table::parse(bytes, 9).as_ref(), Ok(&expected), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_file_whose_values_could_shift_is_rejected() {
+        for (bytes, expected) in [
+            (&b"a,b\n1,2\n\nx,y,z\n"[..], "row 4 has 3 cells"),
+            (b"a,b\n\"1\n1\",2\nx\n", "row 4 has 1 cells"),
+            (b"a,b\n1,\"2\n3,4\n", "row 2 has a quotation mark"),
+            (b"a,b\nM\xfcller,2\n", "line 2 is not UTF-8"),
+            (b"a\n1\n2\n3\n", "more than 2 rows"),
+            (b"PK\x03\x04", "workbook"),
+            (b"\n", "empty"),
+        ] {
+            let problem = Table::parse(bytes, 2).unwrap_err();
+            assert!(problem.contains(expected), "{problem}");
+        }
+    }
+}
