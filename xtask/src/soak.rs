@@ -101,7 +101,7 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 19] = [
+const TARGETS: [&str; 21] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -109,6 +109,7 @@ const TARGETS: [&str; 19] = [
     "archive_segment",
     "canonical",
     "cluster_frame",
+    "csv_table",
     "envelope",
     "evidence",
     "field_path",
@@ -116,6 +117,7 @@ const TARGETS: [&str; 19] = [
     "inbound",
     "metering",
     "named_action",
+    "passkey",
     "proof_bundle",
     "verifier",
     "transaction",

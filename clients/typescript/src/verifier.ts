@@ -20,6 +20,8 @@ export interface Policy {
   readonly unpinned_keys?: readonly string[];
   readonly roots?: readonly string[];
   readonly agent_keys?: readonly { agent_id: string; key_id: number; public_key: string }[];
+  /** The fingerprints of pinned passkeys. One of them must have signed each decision. */
+  readonly passkeys?: readonly string[];
   /** The organization that the files must belong to. */
   readonly tenant_id?: string;
   /** Rejects files that no pinned key covers, and files with warnings. */

@@ -18,6 +18,7 @@ pub(crate) use self::permissions::Permissions;
 use crate::definition::{Definition, Outcome};
 use crate::instance::{Instance, Intent, Voter, of_person, of_role};
 use crate::objection::Objection;
+use crate::passkeys::Passkeys;
 use crate::people::{ADMIN, AUDITOR};
 use crate::record::{Absent, Action, Actor, Affiliation, Record};
 use crate::refusal::Refusal;
@@ -44,6 +45,7 @@ pub struct Caller {
     pub(crate) affiliations: BTreeMap<AgentId, Affiliation>,
     /// Whether an API key makes the caller an administrator.
     pub(crate) has_admin_key: bool,
+    pub(crate) passkeys: Arc<Passkeys>,
     pub(crate) signer: Signer,
 }
 
@@ -67,6 +69,10 @@ pub struct AllowedTransition {
     pub quorum: u32,
     /// Whether the person's own wallet must sign it.
     pub needs_wallet: bool,
+    /// Whether the person's passkey must sign it.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub needs_passkey: bool,
 }
 
 impl Caller {
@@ -84,6 +90,16 @@ impl Caller {
             true => Ok(()),
             false => Err(Refusal::forbidden("only an administrator of the organization may do this")),
         }
+    }
+
+    pub(crate) fn require_self_or_admin(&self, person: AgentId) -> Result<(), Refusal> {
+        if self.actor.id == person { Ok(()) } else { self.require_admin() }
+    }
+
+    /// Whether the workflow requires a passkey, or the person has enrolled one. Their own signing key also suffices for the latter.
+    pub(crate) fn needs_passkey(&self, instance: &Instance, action: &Action) -> bool {
+        let is_protected = self.passkeys.is_enrolled() && !matches!(self.signer, Signer::Own { .. });
+        (is_protected || instance.definition.require_passkey) && instance.is_decision(self.actor.id, action)
     }
 
     /// Whether the caller may read every approval of the organization.
@@ -183,6 +199,8 @@ impl Caller {
                 intent: *intents.get(&index)?,
                 quorum: rules[index].quorum,
                 needs_wallet: rules[index].needs_wallet,
+                needs_passkey: !rules[index].needs_wallet
+                    && self.needs_passkey(instance, &Action::Transition { to_state, comment: None }),
             })
         });
         shown.collect()

@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 
 use bowline_http::TlsConfig;
 use bowline_types::{Secret, TenantId};
+use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::DocumentsConfig;
 use crate::casper::CasperConfig;
 use crate::openid::OpenIdConfig;
+use crate::passkey::RelyingParty;
 use crate::people::normalized;
 
 /// Listener settings and limits for approvals.
@@ -22,6 +24,9 @@ pub struct Config {
     pub enabled: bool,
     /// A separate address for the approvals API, conventionally port 3001. Setting it also enables approvals.
     pub address: Option<SocketAddr>,
+    /// The URL at which people reach the node's main address, such as `https://bowline.example.com`. Notifications link to the console
+    /// below it, and passkeys belong to its domain, so it should not change.
+    pub public_url: Option<String>,
     /// The TLS certificate for that address. If unset, the listener uses plain HTTP.
     pub tls: TlsConfig,
     /// The secret that encrypts people's signing keys. It must be the same in all processes that share a store. Defaults to
@@ -59,6 +64,7 @@ impl Default for Config {
         Self {
             enabled: false,
             address: None,
+            public_url: None,
             tls: TlsConfig::default(),
             secrets_key: None,
             session_hours: 12,
@@ -82,7 +88,40 @@ impl Config {
         let invalid = invalid.map(|known| {
             format!("approvals.organizations: the name `{}` is empty or used twice", known.name)
         });
-        half.into_iter().chain(invalid).chain(self.casper.problems()).chain(self.openid.problems()).collect()
+        let url = (self.public_url.is_some() && self.parsed_public_url().is_none()).then(|| {
+            "approvals.public_url must be an http or https URL without a user, query or fragment".to_owned()
+        });
+        half.into_iter()
+            .chain(url)
+            .chain(invalid)
+            .chain(self.casper.problems())
+            .chain(self.openid.problems())
+            .collect()
+    }
+
+    /// The page to which notifications link.
+    pub(crate) fn console_url(&self) -> Option<String> {
+        let url = self.parsed_public_url()?;
+        let base = url.as_str().trim_end_matches('/');
+        Some(format!(
+            "{}/console",
+            base.strip_suffix("/console").filter(|_| url.path() != "/").unwrap_or(base)
+        ))
+    }
+
+    /// Browsers allow passkeys only on a domain name, and only over HTTPS or on this machine.
+    pub(crate) fn relying_party(&self) -> Option<RelyingParty> {
+        let url = self.parsed_public_url()?;
+        let id = url.domain().filter(|domain| url.scheme() == "https" || *domain == "localhost")?.to_owned();
+        Some(RelyingParty { id, origin: url.origin().ascii_serialization() })
+    }
+
+    fn parsed_public_url(&self) -> Option<Url> {
+        Url::parse(self.public_url.as_ref()?).ok().filter(|url| {
+            matches!(url.scheme(), "http" | "https")
+                && url.username().is_empty()
+                && url.query().or(url.fragment()).or(url.password()).is_none()
+        })
     }
 }
 
@@ -96,6 +135,26 @@ mod tests {
         let config =
             Config { organizations: ["north", "south", "North"].map(named).into(), ..Config::default() };
         assert_eq!(config.problems(), ["approvals.organizations: the name `North` is empty or used twice"]);
+    }
+
+    #[test]
+    fn the_public_url_gives_the_console_and_the_site_of_passkeys() {
+        for (url, console, origin) in [
+            (
+                "https://ops.example:443/a/",
+                Some("https://ops.example/a/console"),
+                Some("https://ops.example"),
+            ),
+            ("http://localhost:81/console", Some("http://localhost:81/console"), Some("http://localhost:81")),
+            ("http://ops.example", Some("http://ops.example/console"), None),
+            ("https://10.0.0.1", Some("https://10.0.0.1/console"), None),
+            ("ops.example:8080", None, None),
+        ] {
+            let config = Config { public_url: Some(url.to_owned()), ..Config::default() };
+            assert_eq!(config.console_url().as_deref(), console);
+            assert_eq!(config.relying_party().map(|site| site.origin).as_deref(), origin);
+            assert_eq!(config.problems().is_empty(), console.is_some());
+        }
     }
 
     #[test]

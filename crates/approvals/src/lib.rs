@@ -26,6 +26,7 @@ mod metrics;
 mod openid;
 mod outcome_event;
 mod part;
+mod passkeys;
 mod passwords;
 mod people;
 mod personnel;
@@ -33,6 +34,7 @@ mod projection;
 pub mod proof;
 mod refusal;
 pub mod responses;
+mod roster;
 mod secrets;
 mod spreadsheet;
 pub mod tables;
@@ -41,14 +43,16 @@ mod yaml;
 
 pub use archive::{DocumentArchive, DocumentsConfig, OpenArchive};
 use bowline_workflow::{
-    condition, definition, fields, instance, objection, objects, record, registration, wallet,
+    condition, definition, fields, instance, objection, objects, passkey, record, registration, wallet,
 };
 pub use caller::Caller;
 pub use casper::CasperConfig;
 pub use condition::{Comparison, Condition};
 pub use config::{Config, OrganizationName};
 pub use definition::{Approvers, Definition, EXAMPLE, InferredOutcome, Outcome, Problem, State, Transition};
-pub use desk::{Challenge, Desk, NewInstance, RebuildProgress, SignedIn, WalletAnswer};
+pub use desk::{
+    Challenge, DecisionChallenge, Desk, NewInstance, NewPasskey, RebuildProgress, SignedIn, WalletAnswer,
+};
 pub use entity::{NODE_AGENT, STORE_ID, Workflow, stream_of};
 pub use fields::{Field, FieldType};
 pub use instance::{Document, EventPosition, Instance, Named, Seat, SummaryLine, Vote};
@@ -56,6 +60,7 @@ pub use messages::{Mailbox, NewSender, Topic};
 pub use objection::Objection;
 pub use openid::OpenIdConfig;
 pub use part::{ApprovalsPart, Surroundings};
+pub use passkey::{Assertion, Credential};
 pub use people::{NewPerson, PersonChange, normalized};
 pub use personnel::{Deed, PersonRecord};
 pub use projection::{Approvals, FOLLOWER};

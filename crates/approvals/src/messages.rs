@@ -1,8 +1,9 @@
-//! Messages to people about approvals: their topics, their texts, and the delivery action that carries them.
+//! Messages to people about approvals: their topics and addresses, and the delivery action that carries them.
 //!
-//! A message has no link and no token, so its reader must sign in to decide. This file refuses to store or send
-//! anything.
+//! `news` decides who is notified, and `digest` writes the text. Nothing here stores or sends anything.
 
+mod digest;
+mod news;
 mod owners;
 
 use std::collections::BTreeSet;
@@ -12,23 +13,16 @@ use bowline_deliveries::{
     ActionRules, ActionScope, FieldProblem, SealedConfig, TemplateNames, reseal_action,
 };
 use bowline_runtime::{RotatingKey, SealError};
-use bowline_store::StoredEvent;
-use bowline_types::{AgentId, EventId, TenantId, Timestamp, parse_foreign};
+use bowline_types::{TenantId, parse_foreign};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+pub(crate) use self::digest::{Digest, Recipient};
+pub(crate) use self::news::{News, Notice, NoticeKind};
 pub(crate) use self::owners::{PERSON, PeopleOwners};
-use crate::definition::{Outcome, Problem};
-use crate::instance::{Instance, of_person, of_role};
-use crate::record::{Action, Record};
-
-/// Approvals that one message names at most; further ones are counted.
-const NOTICES_MAX: usize = 20;
-/// The pause between two messages to a person. News during the pause go into the next message.
-const PAUSE_MICROS: i64 = 900_000_000;
-const TITLE_CHARS_MAX: usize = 80;
+use crate::definition::Problem;
 
 /// The type of actions whose receiver is the person.
 const EMAIL: &str = "email";
@@ -39,7 +33,7 @@ const EXAMPLE: &str = "person@mail.example";
 /// Its templates, where an organization has none of its own.
 const TEMPLATES: [(&str, &str); 2] = [("subject_template", "{{ subject }}"), ("body_template", "{{ text }}")];
 /// The fields of a message, which templates may name.
-const NAMES: [&str; 6] = ["to", "name", "subject", "text", "count", "approvals"];
+const NAMES: [&str; 7] = ["to", "name", "subject", "text", "count", "approvals", "link"];
 
 /// A notification topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -124,16 +118,16 @@ impl Sender {
         }
         let is_email = action_type == EMAIL;
         if is_email && config.contains_key(TO) {
-            return Err(vec![Problem::new(
-                "config.to",
-                "is not allowed: each person sets their own address",
-            )]);
+            return Err(vec![Problem::new("config.to", "is not allowed: each person has their own address")]);
         }
         if is_email {
             for (name, template) in TEMPLATES {
                 config.entry(name).or_insert_with(|| Value::from(template));
             }
             config.insert(TO.to_owned(), json!([EXAMPLE]));
+        }
+        if ["slack", "discord", "telegram"].contains(&action_type.as_str()) {
+            config.entry("message_template").or_insert_with(|| Value::from("{{ text }}"));
         }
         let before = before.filter(|before| before.action_type == action_type);
         let before = before.map(|before| before.action_to(EXAMPLE));
@@ -188,6 +182,11 @@ fn problem(FieldProblem { field, problem }: FieldProblem) -> Problem {
 }
 
 impl Mailbox {
+    /// An address with every topic.
+    pub(crate) fn of(email: &str) -> Self {
+        Self { email: email.to_owned(), about: every_topic() }
+    }
+
     /// Problems of the address.
     pub(crate) fn problems(&self, rules: &dyn ActionRules, tenant_id: TenantId) -> Vec<Problem> {
         let scope = ActionScope { tenant_id, names: TemplateNames::These(&NAMES) };
@@ -196,169 +195,5 @@ impl Mailbox {
         config.insert(TO.to_owned(), json!([self.email]));
         let problems = rules.check(scope, EMAIL, &Value::Object(config), None);
         problems.into_iter().map(|found| Problem::new("email", found.problem)).collect()
-    }
-}
-
-/// A piece of news about one approval.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Notice {
-    /// The number of the event that caused it, in the organization's stream.
-    pub(crate) number: u64,
-    pub(crate) event_id: EventId,
-    pub(crate) approval_id: Uuid,
-    pub(crate) topic: Topic,
-    /// The event, in words.
-    pub(crate) told: String,
-}
-
-/// A notice with the people that it is for.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct News {
-    pub(crate) notice: Notice,
-    /// `user:ID` and `role:NAME`.
-    pub(crate) audience: BTreeSet<String>,
-    /// The person who caused it, and needs no message.
-    pub(crate) actor_id: AgentId,
-}
-
-impl News {
-    /// The news of an event. `instance` is the approval after it. `None` if the event changes nothing for other people.
-    pub(crate) fn of(instance: &Instance, event: &StoredEvent) -> Option<Self> {
-        let Record { actor, seen, action, .. } =
-            parse_foreign(event.envelope.payload.text().as_bytes()).ok()?;
-        let state = instance.here()?;
-        let title: String = instance.title.chars().take(TITLE_CHARS_MAX).collect();
-        let has_moved =
-            instance.visit != seen.visit && (!instance.is_draft() || instance.is_reviewed_as_draft());
-        let (topic, audience, told) = match (&action, instance.outcome()) {
-            (Action::Assign { person, .. }, _) => {
-                (Topic::Asked, BTreeSet::from([of_person(*person)]), asked(&actor.name, &title))
-            }
-            (Action::AssignRole { role }, _) => {
-                (Topic::Asked, BTreeSet::from([of_role(role)]), asked(&actor.name, &title))
-            }
-            (Action::Reassign { approvers, .. }, _) => {
-                let audience = approvers.iter().map(|person| of_person(person.id)).collect();
-                (Topic::Waiting, audience, format!("{} reassigned {title} to you", actor.name))
-            }
-            (Action::Breach | Action::Escalate { .. }, None) => {
-                let told = format!("{title} is overdue and awaiting a decision in the state {}", state.name);
-                (Topic::Late, instance.awaited(), told)
-            }
-            (_, Some(outcome)) if has_moved => {
-                let outcome = match outcome {
-                    Outcome::Approved => "approved",
-                    Outcome::Rejected => "rejected",
-                    Outcome::Cancelled => "cancelled",
-                    Outcome::Expired => "closed as expired",
-                    Outcome::Undetermined => "closed",
-                };
-                let told = format!("{title}, which you requested, was {outcome} by {}", actor.name);
-                (Topic::Decided, BTreeSet::from([of_person(instance.requester.id)]), told)
-            }
-            (_, None) if has_moved || matches!(action, Action::Reroute { .. }) => {
-                let told = format!("{title} is awaiting a decision in the state {}", state.name);
-                (Topic::Waiting, instance.awaited(), told)
-            }
-            _ => return None,
-        };
-        let (number, event_id) = (event.receipt.sequence_number, event.envelope.event_id);
-        let notice = Notice { number, event_id, approval_id: instance.id, topic, told };
-        (!audience.is_empty()).then_some(Self { notice, audience, actor_id: actor.id })
-    }
-}
-
-fn asked(by: &str, title: &str) -> String {
-    format!("{by} asked you to review {title}")
-}
-
-/// The content of a person's next message.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Digest {
-    pub(crate) notices: Vec<Notice>,
-    /// Notices for which there was no room.
-    pub(crate) more: u64,
-    /// When the last message was made.
-    pub(crate) sent_at: Option<Timestamp>,
-}
-
-impl Digest {
-    /// Adds a notice, in the place of an earlier one about the same approval.
-    pub(crate) fn add(&mut self, notice: Notice) {
-        self.notices.retain(|known| known.approval_id != notice.approval_id);
-        if self.notices.len() < NOTICES_MAX {
-            self.notices.push(notice);
-        } else {
-            self.more += 1;
-        }
-    }
-
-    /// The time for its message: now, or at the end of the pause after the last one.
-    pub(crate) fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let rested =
-            self.sent_at.map(|sent| Timestamp::from_micros(sent.micros().saturating_add(PAUSE_MICROS)));
-        (!self.notices.is_empty()).then(|| rested.map_or(now, |rested| rested.max(now)))
-    }
-
-    /// The fields of its message to a person.
-    pub(crate) fn message(&self, name: &str, email: &str) -> Value {
-        let count = self.notices.len() as u64 + self.more;
-        let subject = match self.notices.as_slice() {
-            [only] if self.more == 0 => only.told.clone(),
-            _ => format!("Updates on {count} approvals"),
-        };
-        let mut lines: Vec<String> =
-            self.notices.iter().map(|notice| format!("- {}.", notice.told)).collect();
-        if self.more > 0 {
-            lines.push(format!("- and {} more.", self.more));
-        }
-        let text = format!(
-            "{name},\n\n{}\n\nSign in to review them, or run `bowline approvals inbox`. You subscribed to these \
-             notifications; to unsubscribe, run `bowline approvals messages --off`.\n",
-            lines.join("\n")
-        );
-        let approvals = self.notices.iter();
-        let approvals = approvals
-            .map(|notice| json!({ "id": notice.approval_id, "about": notice.topic, "told": notice.told }));
-        json!({
-            "to": email,
-            "name": name,
-            "subject": subject,
-            "text": text,
-            "count": count,
-            "approvals": approvals.collect::<Vec<_>>(),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn notice(number: u64, approval: u128) -> Notice {
-        let (event_id, approval_id) = (EventId::random(), Uuid::from_u128(approval));
-        Notice { number, event_id, approval_id, topic: Topic::Waiting, told: format!("{approval} waits") }
-    }
-
-    #[test]
-    fn a_message_names_few_approvals_and_counts_the_others() {
-        let now = Timestamp::from_micros(0);
-        let mut digest = Digest::default();
-        assert_eq!(digest.due_at(now), None, "there is nothing to tell");
-        digest.add(notice(1, 1));
-        digest.add(notice(2, 1));
-        assert_eq!((digest.notices.len(), digest.due_at(now)), (1, Some(now)), "one line for one approval");
-        assert_eq!(digest.message("Ann", "ann@x.example")["subject"], "1 waits");
-        for approval in 2..=30 {
-            digest.add(notice(approval, approval.into()));
-        }
-        digest.sent_at = Some(now);
-        assert_eq!(digest.due_at(now), Some(Timestamp::from_micros(PAUSE_MICROS)));
-        let message = digest.message("Ann", "ann@x.example");
-        assert_eq!((&message["count"], &message["subject"]), (&json!(30), &json!("Updates on 30 approvals")));
-        let text = message["text"].as_str().unwrap();
-        assert!(
-            text.contains("- 20 waits.") && !text.contains("- 21 waits.") && text.contains("and 10 more")
-        );
     }
 }

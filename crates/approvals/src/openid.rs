@@ -28,6 +28,8 @@ pub struct OpenIdConfig {
     pub client_secret: Option<Secret>,
     /// The redirect URL. That page posts `code` and `state` to `/api/v1/auth/openid/finish`.
     pub redirect_url: Option<String>,
+    /// Whether to request the scope `email`. At each sign-in, a verified address then becomes the person's address for notifications.
+    pub email: bool,
 }
 
 impl OpenIdConfig {
@@ -55,7 +57,7 @@ impl OpenIdConfig {
 
     /// The client for these settings; none if they name no provider.
     pub(crate) fn client(&self) -> Result<Option<OpenId>, String> {
-        let Self { issuer, client_id, client_secret, redirect_url } = self.clone();
+        let Self { issuer, client_id, client_secret, redirect_url, email } = self.clone();
         let (Some(issuer), Some(client_id), Some(redirect_url)) = (issuer, client_id, redirect_url) else {
             return Ok(None);
         };
@@ -65,8 +67,8 @@ impl OpenIdConfig {
             client_id,
             client_secret,
             redirect_url,
-            scopes: Vec::new(),
-            claims: Vec::new(),
+            scopes: email.then(|| "email".to_owned()).into_iter().collect(),
+            claims: ["email", "email_verified"].into_iter().filter(|_| email).map(str::to_owned).collect(),
         })?;
         Ok(Some(Arc::new(client)))
     }

@@ -71,7 +71,8 @@ impl Passwords {
 }
 
 /// The prefixes of tokens for sign-ins without a password; no token of a password has a dot.
-const METHODS: [(&str, Method); 2] = [("wallet.", Method::Wallet), ("openid.", Method::OpenId)];
+const METHODS: [(&str, Method); 3] =
+    [("wallet.", Method::Wallet), ("openid.", Method::OpenId), ("passkey.", Method::Passkey)];
 
 /// 32 random bytes as text.
 pub(crate) fn random_text() -> Result<String, HashError> {
@@ -112,7 +113,7 @@ mod tests {
         {
             assert!(!passwords.is_right(password, kept).await.unwrap(), "{password:?}");
         }
-        for method in [Method::Password, Method::Wallet, Method::OpenId] {
+        for method in [Method::Password, Method::Wallet, Method::OpenId, Method::Passkey] {
             let token = new_token(method).unwrap();
             assert_ne!(token.reveal(), new_token(method).unwrap().reveal());
             assert_eq!(method_of_token(token.reveal()), method);

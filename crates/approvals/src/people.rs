@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use crate::definition::{Problem, hash_of, is_role, problem_of_name};
 use crate::instance::{Candidate, Named};
 use crate::messages::Mailbox;
+use crate::passkeys::Passkeys;
 use crate::record::{Absent, Affiliation, Roles};
 use crate::wallet::wallet_key;
 
@@ -84,6 +85,11 @@ pub(crate) struct Person {
     /// The person's address and topics for messages, if they are set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mailbox: Option<Mailbox>,
+    /// The address from an administrator or the OpenID provider. The person can choose another in `mailbox`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) email: Option<String>,
+    #[serde(default, skip_serializing_if = "Passkeys::is_unused")]
+    pub(crate) passkeys: Passkeys,
     pub(crate) created_at: Timestamp,
     /// Orders the person's states across restores. Absent until the first change by this release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,7 +105,8 @@ impl Person {
     /// A digest of what administrators edit. It is not stored, so it also reflects changes by nodes of earlier releases, and
     /// its 48 bits fit a JavaScript number.
     pub(crate) fn version(&self) -> u64 {
-        let hash = hash_of(&(&self.name, &self.roles, self.is_active, self.manager_id, &self.department));
+        let profile = (&self.name, &self.roles, self.is_active, self.manager_id, &self.department);
+        let hash = self.email.as_ref().map_or_else(|| hash_of(&profile), |email| hash_of(&(profile, email)));
         hash.as_bytes()[..6].iter().fold(0, |version, byte| (version << 8) | u64::from(*byte))
     }
 
@@ -127,7 +134,10 @@ impl Person {
 
     /// Whether the person is active and has the same credentials as in an earlier state.
     pub(crate) fn signs_in_like(&self, earlier: &Self) -> bool {
-        self.is_active && self.login == earlier.login && self.password == earlier.password
+        self.is_active
+            && self.login == earlier.login
+            && self.password == earlier.password
+            && self.passkeys.revocation_count() <= earlier.passkeys.revocation_count()
     }
 
     /// The key by which people are listed. It never changes.
@@ -194,11 +204,12 @@ pub struct PersonChange {
     pub password: Option<String>,
 }
 
-/// A change of manager and department: `None` keeps a value, and `Some(None)` clears it.
+/// A change of manager, department and address: `None` keeps a value, and `Some(None)` clears it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AffiliationChange {
     pub(crate) manager_id: Option<Option<AgentId>>,
     pub(crate) department: Option<Option<String>>,
+    pub(crate) email: Option<Option<String>>,
 }
 
 /// Deserializes a member for which `null` differs from absence.

@@ -4,9 +4,11 @@
 //! forgets.
 
 use bowline_types::Timestamp;
+use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 
 use crate::instance::Named;
+use crate::passkey::Enrolment;
 use crate::people::present;
 use crate::record::{Actor, Method, Roles};
 
@@ -57,6 +59,23 @@ pub enum Deed {
     },
     /// The person signed in.
     SignedIn,
+    /// The person enrolled a passkey.
+    PasskeyEnrolled {
+        /// Its public key and signatures.
+        enrolment: Box<Enrolment>,
+    },
+    /// A passkey was revoked.
+    PasskeyRevoked {
+        /// The passkey.
+        fingerprint: Hash,
+    },
+    /// An administrator asked to remove the person's passkeys.
+    PasskeysReset {
+        /// When that takes effect.
+        effective_at: Timestamp,
+    },
+    /// That reset was cancelled.
+    PasskeyResetCancelled,
     /// The person changed the sender of the organization's messages.
     SetSender {
         /// The type of action that carries them; `None` if the person ended the messages.
@@ -76,6 +95,10 @@ impl Deed {
             Self::Back => "person.back",
             Self::Joined { .. } => "person.joined",
             Self::SignedIn => "person.signed_in",
+            Self::PasskeyEnrolled { .. } => "person.passkey_enrolled",
+            Self::PasskeyRevoked { .. } => "person.passkey_revoked",
+            Self::PasskeysReset { .. } => "person.passkeys_reset",
+            Self::PasskeyResetCancelled => "person.passkey_reset_cancelled",
             Self::SetSender { .. } => "person.set_sender",
         }
     }
@@ -106,6 +129,8 @@ pub(crate) struct DeedDetails {
     /// The start of a delegation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) from: Option<Timestamp>,
+    #[serde(rename = "hasNewAddress", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_new_address: bool,
 }
 
 impl DeedDetails {
@@ -122,7 +147,8 @@ impl DeedDetails {
             Some(department) => format!("is in the department {department}"),
             None => "has no department".to_owned(),
         });
-        manager.into_iter().chain(department).collect()
+        let address = self.has_new_address.then(|| "has another address".to_owned());
+        manager.into_iter().chain(department).chain(address).collect()
     }
 }
 
@@ -169,6 +195,14 @@ impl PersonRecord {
             }
             Deed::Joined { .. } => "signs in otherwise from now on".to_owned(),
             Deed::SignedIn => "signed in".to_owned(),
+            Deed::PasskeyEnrolled { enrolment } => {
+                format!("enrolled the passkey {}", enrolment.passkey.fingerprint())
+            }
+            Deed::PasskeyRevoked { fingerprint } => format!("revoked the passkey {fingerprint} of {name}"),
+            Deed::PasskeysReset { effective_at } => {
+                format!("reset the passkeys of {name}, with effect from {effective_at}")
+            }
+            Deed::PasskeyResetCancelled => format!("cancelled the reset of the passkeys of {name}"),
             Deed::SetSender { action_type: Some(action_type) } => {
                 format!("has people told of approvals by {action_type} from now on")
             }

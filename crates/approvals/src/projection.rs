@@ -77,9 +77,12 @@ impl Approvals {
         let last = events.last().map_or(0, |event| event.receipt.sequence_number);
         let told = messages::sender(&self.engine, tenant_id).await?.map(|(_, told)| told);
         let Folded { mut entries, .. } = self.fold::<Workflow>(tenant_id, events, None, unwritten).await?;
-        let Folded { entries: approvals, news, outcomes } =
+        let Folded { entries: approvals, mut news, outcomes } =
             self.fold::<Instance>(tenant_id, events, told, unwritten).await?;
         entries.extend(approvals);
+        let unreported =
+            events.iter().filter(|event| told.is_some_and(|told| event.receipt.sequence_number > told));
+        news.extend(unreported.filter_map(News::of_person));
         if let Some(desk) = self.announcer.as_ref().filter(|_| !outcomes.is_empty()) {
             desk.announce(tenant_id, outcomes).await?;
         }

@@ -86,6 +86,8 @@ impl Refusal {
     pub(crate) fn objected(objection: &Objection, allowed: &[AllowedTransition]) -> Self {
         let (status, code) = match objection {
             Objection::WorkflowReplaced => (409, "WORKFLOW_NOT_PUBLISHED"),
+            Objection::NeedsPasskey => (428, "PASSKEY_REQUIRED"),
+            Objection::Passkey(_) => (409, "PASSKEY_INVALID"),
             Objection::RequesterDeactivated => (409, "REQUESTER_DEACTIVATED"),
             _ if objection.is_of_the_person() => (403, "FORBIDDEN"),
             _ => (409, "TRANSITION_NOT_ALLOWED"),

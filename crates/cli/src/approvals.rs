@@ -198,6 +198,7 @@ fn with_advice(failure: Failure) -> Failure {
         Some("IDEMPOTENCY_KEY_REUSED") => "use a new --idempotency-key for a different request",
         Some("SIGNATURE_REQUIRED") => "specify your key file with --signing-key",
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
+        Some("PASSKEY_REQUIRED") => "open the request in the console, where your passkey can sign it",
         Some("BUSY") => "try again",
         _ => return failure,
     };

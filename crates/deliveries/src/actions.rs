@@ -322,6 +322,10 @@ fn goes_elsewhere(before: &Map<String, Value>, after: &Map<String, Value>) -> Op
 }
 
 impl ActionRules for Actions {
+    fn has_mail_server(&self) -> bool {
+        self.email.is_configured()
+    }
+
     fn check(
         &self,
         scope: ActionScope<'_>,

@@ -45,8 +45,9 @@ const KEEP: &str = "public, max-age=31536000, immutable";
 
 /// Scripts and styles are files of this node, no text becomes markup, and a form that a script does not take is not
 /// sent: the key would stand in the address.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-    form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types verifier";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'; \
+    frame-src blob:; object-src blob:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types verifier";
 
 /// Only the verifier's worker may compile WebAssembly.
 const WORKER_POLICY: &str = "default-src 'none'; script-src 'wasm-unsafe-eval'; connect-src 'self'";

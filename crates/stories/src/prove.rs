@@ -41,9 +41,10 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
     // An older verifier would reject a join, and would not compare a call with its approval.
     let needs_format_3 = stored.iter().any(|StoredEvent { envelope, .. }| {
-        envelope.stream.store_id == names::JOURNAL_STORE
+        let is_join_or_call = envelope.stream.store_id == names::JOURNAL_STORE
             && (envelope.event_type == Link::JOIN_EVENT
-                || envelope.event_type.starts_with(names::ACTION_PREFIX))
+                || envelope.event_type.starts_with(names::ACTION_PREFIX));
+        is_join_or_call || bowline_verify::approval::needs_format_3(envelope)
     });
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,

@@ -5,11 +5,13 @@
 //! prove: that no event came later, the keys' owners, and what stands on outside chains.
 #![doc(hidden)]
 
+pub(crate) mod passkeys;
 pub(crate) mod replay;
 mod report;
 
 use std::collections::BTreeMap;
 
+use bowline_records::names;
 use bowline_types::{AgentId, BatchId, EventId, EvmHash, TenantId, Timestamp};
 use bowline_ves::{
     AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, NewerFormat, Receipt, canonicalize,
@@ -107,6 +109,13 @@ pub struct Pins {
     pub roots: Vec<Hash>,
 }
 
+/// Whether an event of an approval needs format 3 of a bundle.
+pub fn needs_format_3(envelope: &Envelope) -> bool {
+    (envelope.stream.store_id, envelope.entity_type.as_str()) == (names::APPROVALS_STORE, names::APPROVAL)
+        && replay::parse_record(envelope)
+            .is_ok_and(|record| record.uses_passkeys() || record.action.needs_format_3())
+}
+
 /// The hash that an approval names a document by: the SHA-256 of its bytes.
 pub fn hash_of_document(content: &[u8]) -> Hash {
     Hash::new(Sha256::digest(content).into())
@@ -138,6 +147,10 @@ pub struct ProvenAction {
     pub signed_by: String,
     /// The public key of the actor's wallet, if the wallet also signed.
     pub wallet: Option<String>,
+    /// The fingerprint of the actor's passkey, if one also signed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub passkey: Option<Hash>,
     /// The absent person that the actor represented, if any.
     pub on_behalf_of: Option<String>,
     /// A description of the action.
@@ -152,6 +165,7 @@ pub struct ProvenAction {
 pub struct Proven {
     positions: Vec<Position>,
     restores: Vec<Restore>,
+    passkeys: passkeys::PasskeyEvidence,
     /// The organization.
     pub tenant_id: TenantId,
     /// The keys that signed the receipts.

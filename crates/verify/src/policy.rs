@@ -23,6 +23,9 @@ pub struct Policy {
     pub roots: Vec<Hash>,
     /// The keys of the authors of an export's events, or of a single event.
     pub agent_keys: Vec<AgentKey>,
+    /// The fingerprints of pinned passkeys. If there are any, one of them must have signed each decision, and every file
+    /// must be an approval proof, a bundle or restore records.
+    pub passkeys: Vec<Hash>,
     /// The organization that the files must belong to. One sequencer key serves all of a node's organizations.
     pub tenant_id: Option<TenantId>,
     /// Rejects files that no pinned key covers, and files with warnings.

@@ -59,6 +59,9 @@ pub struct Report {
     pub(crate) positions: Vec<Position>,
     #[serde(skip)]
     pub(crate) restores: Vec<Restore>,
+    /// Whether the file was compared with the pinned passkeys. Any other cannot satisfy such a policy.
+    #[serde(skip)]
+    pub(crate) meets_passkey_pins: bool,
 }
 
 /// An event's place in the log, with the hash that the sequencer signed for it.
@@ -133,6 +136,7 @@ impl Report {
             details: Value::Null,
             positions: Vec::new(),
             restores: Vec::new(),
+            meets_passkey_pins: false,
         };
         if let Some(tenant_id) = tenant_id {
             report.found(format!("It belongs to the organization {tenant_id}"), "");
@@ -185,6 +189,8 @@ impl Report {
                 Some(found) => format!("the file belongs to the organization {found}, not to {required}"),
                 None => format!("the file does not prove that it belongs to the organization {required}"),
             }
+        } else if !policy.passkeys.is_empty() && !self.meets_passkey_pins {
+            "only an approval proof or a bundle can show that a pinned passkey signed".to_owned()
         } else if policy.strict && self.verdict == Verdict::Unpinned {
             "strict verification failed: no pinned key or root covers the file".to_owned()
         } else if policy.strict && !self.warnings.is_empty() {

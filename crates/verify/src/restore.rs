@@ -39,6 +39,8 @@ pub(crate) fn verify_file(text: &str, policy: &Policy) -> Result<Report, Error> 
     restores.iter().for_each(|(_, record)| report.sequencer(&record.sequencer_key, policy));
     report.add_restores(&restores);
     report.not_proven("A file cannot show that it has all restore records.");
+    // Records only accompany other files.
+    report.meets_passkey_pins = true;
     if restores.is_empty() { Ok(report) } else { report.enforce(policy) }
 }
 

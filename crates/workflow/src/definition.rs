@@ -181,6 +181,9 @@ pub struct Definition {
     /// Whether a person who approved one tier is excluded from approving a later one.
     #[serde(default, alias = "distinct_approvers", skip_serializing_if = "is_not")]
     pub distinct_approvers: bool,
+    /// Whether every decision must be signed with a passkey.
+    #[serde(default, alias = "require_passkey", skip_serializing_if = "is_not")]
+    pub require_passkey: bool,
     /// Roles that may attach and replace documents, in addition to the requester. They can read drafts.
     #[serde(default, alias = "document_roles", skip_serializing_if = "Roles::is_empty")]
     #[schema(value_type = Vec<String>)]
@@ -261,6 +264,7 @@ impl Definition {
         let mut edges = BTreeSet::new();
         self.require_version
             || self.distinct_approvers
+            || self.require_passkey
             || self.explicit_outcomes
             || !self.fields.is_empty()
             || !self.document_roles.is_empty()

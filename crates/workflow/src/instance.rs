@@ -9,6 +9,8 @@ mod concerns;
 mod deadlines;
 mod extensions;
 mod intent;
+mod overview;
+mod passkeys;
 mod seats;
 mod standing;
 mod summary;
@@ -196,7 +198,11 @@ impl Instance {
         let workflow_hash = definition.hash();
         let mut unseen = Self::unseen(workflow_hash);
         unseen.head = unseen.head.filter(|_| record.seen.head.is_some());
-        if record.seen != unseen || position.version != 1 || record.wallet.is_some() {
+        if record.seen != unseen
+            || position.version != 1
+            || record.wallet.is_some()
+            || record.passkey.is_some()
+        {
             return Err(Objection::Stale);
         }
         let state = definition.initial().ok_or(Objection::NotBegun)?.id;
@@ -238,7 +244,7 @@ impl Instance {
             standing: Standing::default(),
             reassigned_rules: None,
             foreign_editor: None,
-            needs_format_3: false,
+            needs_format_3: record.uses_passkeys(),
             is_cancelled: false,
             uses_extensions: false,
             analysis: AnalysisCache::default(),
@@ -316,6 +322,7 @@ impl Instance {
     /// The reason why it is not.
     pub fn judge(&self, record: &Record) -> Result<(), Objection> {
         self.judge_action(record)?;
+        self.check_passkey(record)?;
         match (&record.wallet, &record.action) {
             (Some(wallet), Action::Transition { .. }) if wallet.is_of(self.id, record) => Ok(()),
             (Some(_), _) => Err(Objection::Wallet),
@@ -400,7 +407,7 @@ impl Instance {
     pub fn take(&mut self, record: &Record, position: EventPosition) -> Result<(), Objection> {
         self.judge(record)?;
         self.note_authorship(record, position);
-        self.needs_format_3 |= record.action.needs_format_3();
+        self.needs_format_3 |= record.action.needs_format_3() || record.uses_passkeys();
         let is_requesters_draft = self.is_draft() && record.principal() == self.requester.id;
         match &record.action {
             Action::Start { .. } | Action::Comment { .. } => {}

@@ -12,6 +12,7 @@ pub mod fields;
 pub mod instance;
 pub mod objection;
 pub mod objects;
+pub mod passkey;
 pub mod record;
 pub mod registration;
 pub mod wallet;

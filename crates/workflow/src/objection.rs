@@ -20,6 +20,12 @@ pub enum Objection {
         "the wallet signature does not match this action and the approval's current state; request a new text and sign it"
     )]
     Wallet,
+    /// The passkey's signature is invalid.
+    #[error("the passkey's response is invalid: {0}")]
+    Passkey(crate::passkey::PasskeyError),
+    /// The workflow or the person requires a passkey.
+    #[error("this decision must be signed with a passkey; decide in the console")]
+    NeedsPasskey,
     /// It has ended.
     #[error("the approval has ended")]
     Ended,

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::definition::{Definition, InferredOutcome};
 use crate::instance::Named;
+use crate::passkey::Countersignature;
 use crate::registration::{Sent, Settled};
 use crate::wallet::WalletSignature;
 
@@ -35,6 +36,8 @@ pub enum Method {
     Wallet,
     /// By an OpenID provider; the node holds the signing key.
     OpenId,
+    /// By a passkey; the node holds the signing key.
+    Passkey,
     /// By a node API key, used by a program.
     ApiKey,
     /// The node itself, for a deadline that has passed.
@@ -51,6 +54,7 @@ impl Method {
             Self::OwnKey => "own_key",
             Self::Wallet => "wallet",
             Self::OpenId => "open_id",
+            Self::Passkey => "passkey",
             Self::ApiKey => "api_key",
             Self::Clock => "clock",
             Self::Node => "node",
@@ -303,12 +307,15 @@ pub struct Record {
     /// The manager and department of the person for whom the action counts, if the workflow uses them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affiliation: Option<Affiliation>,
+    /// The signature of the actor's passkey, which a transition may have in addition to that of the event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passkey: Option<Box<Countersignature>>,
 }
 
 impl Record {
     /// A record in the actor's own name.
     pub fn new(actor: Actor, seen: ReviewedState, action: Action) -> Self {
-        Self { actor, on_behalf_of: None, seen, action, wallet: None, affiliation: None }
+        Self { actor, on_behalf_of: None, seen, action, wallet: None, affiliation: None, passkey: None }
     }
 
     /// The person whose rights count: the absent person, or else the actor.

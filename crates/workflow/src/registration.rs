@@ -303,6 +303,7 @@ mod tests {
                 action,
                 wallet: None,
                 affiliation: None,
+                passkey: None,
             };
             let instance = Instance::begin(Uuid::nil(), &begun, position(1, 0)).unwrap();
             let mut case = Self { instance, seconds: 0 };
@@ -320,6 +321,7 @@ mod tests {
                 action,
                 wallet: None,
                 affiliation: None,
+                passkey: None,
             };
             self.instance.take(&record, position(self.instance.version + 1, self.seconds))
         }

@@ -122,6 +122,7 @@ impl Desk {
             && (envelope.source_agent_id, envelope.agent_key_id) == (caller.actor.id, key_id)
             && envelope.base_version == Some(record.seen.version)
             && record.actor == caller.actor
+            && record.is_wholly_countersigned(envelope.payload.text())
             && record.on_behalf_of.as_ref().is_none_or(|absent| is_shared && caller.absent.contains(absent));
         let differs = || Refusal::field("event", "differs from the event that the node provided for signing");
         // Name-based ids belong to deadlines and outcomes, which a person could suppress by using the id first.
@@ -185,6 +186,7 @@ impl Desk {
                 return Err(Refusal::new(409, "CAUSE_RETRACTED", message));
             }
         }
+        self.admit_passkey(caller, instance, record)?;
         check_against(instance, &record.action)?;
         require_room(caller, instance, &record.action, bytes)?;
         self.require_step_support(instance, record).await?;

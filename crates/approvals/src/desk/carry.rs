@@ -1,6 +1,7 @@
 //! Carries the restrictions of people over a restore, and ends their sessions and invitations.
 //!
-//! A person keeps only the access that both the restored and the later state allow. A replaced password or login stays replaced.
+//! A person keeps only the access that both the restored and the later state allow. A replaced password or login stays replaced,
+//! and the later passkeys apply.
 
 use async_trait::async_trait;
 use bowline_part::CarryOver;
@@ -10,6 +11,7 @@ use bowline_types::{AgentId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Desk, payload};
+use crate::passkeys::Passkeys;
 use crate::people::{Delegate, Person, spellings};
 use crate::personnel::{Deed, DeedDetails, PersonRecord};
 use crate::record::{Method, Roles};
@@ -43,6 +45,8 @@ struct Access {
     scheduled_delegate: Option<Delegate>,
     manager_id: Option<AgentId>,
     department: Option<String>,
+    #[serde(default, skip_serializing_if = "Passkeys::is_unused")]
+    passkeys: Passkeys,
     changed_at: Option<Timestamp>,
 }
 
@@ -79,6 +83,10 @@ impl Access {
         }
         if person.login != self.login && person.original_login.is_none() {
             person.original_login = Some(std::mem::replace(&mut person.login, self.login));
+        }
+        // An enrolment restricts too, because a password then no longer decides.
+        if !self.passkeys.is_unused() {
+            person.passkeys = self.passkeys;
         }
         Person { changed_at: self.changed_at, ..person }
     }
@@ -140,7 +148,7 @@ impl PeopleCarrier {
         let details = DeedDetails {
             manager: (after.manager_id != before.manager_id).then_some(None),
             department: (after.department != before.department).then_some(None),
-            from: None,
+            ..DeedDetails::default()
         };
         let mut records = Vec::new();
         if roles.is_some() || is_active.is_some() || has_new_password || details != DeedDetails::default() {

@@ -69,7 +69,8 @@ impl Desk {
         let (id, now) = (person.id, self.now());
         let mut absent = self.delegators(tenant_id, id).await?;
         absent.retain(|person| person.is_active && person.delegate_at(now) == Some(id));
-        Ok(Self::signed_in(tenant_id, person, method).representing(absent))
+        let passkeys = person.passkeys.at(now).into();
+        Ok(Caller { passkeys, ..Self::signed_in(tenant_id, person, method).representing(absent) })
     }
 
     /// Checks that the delegate can stand in for `absent` during the whole period.

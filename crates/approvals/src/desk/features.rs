@@ -14,13 +14,19 @@ use crate::record::Record;
 
 impl Desk {
     pub(super) async fn require_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
+        self.require_passkeys(definition.require_passkey).await?;
         self.require_extensions(is_extended(definition)).await
     }
 
     /// Like [`Self::require_workflow_support`], but records nothing.
     pub(super) async fn check_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
-        let feature = is_extended(definition).then_some(Feature::APPROVAL_EXTENSIONS);
-        bowline_http::check_features(&self.0.engine, feature.as_slice()).await
+        let used = [
+            (is_extended(definition), Feature::APPROVAL_EXTENSIONS),
+            (definition.require_passkey, Feature::PASSKEYS),
+        ];
+        let used: Vec<_> =
+            used.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect();
+        bowline_http::check_features(&self.0.engine, &used).await
     }
 
     pub(super) async fn require_step_support(
@@ -37,7 +43,15 @@ impl Desk {
     pub(super) async fn require_person_support(&self, person: &Person) -> Result<(), StoreError> {
         let is_extended =
             person.scheduled_delegate.is_some() || person.manager_id.is_some() || person.department.is_some();
+        self.require_passkeys(!person.passkeys.is_unused()).await?;
         self.require_extensions(is_extended).await
+    }
+
+    async fn require_passkeys(&self, are_used: bool) -> Result<(), StoreError> {
+        if are_used {
+            features::require(&self.0.engine, Feature::PASSKEYS).await?;
+        }
+        Ok(())
     }
 
     async fn require_extensions(&self, are_used: bool) -> Result<(), StoreError> {

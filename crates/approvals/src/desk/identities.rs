@@ -15,6 +15,7 @@ use super::{Desk, OrganizationFilter, SignedIn, payload};
 use crate::metrics;
 use crate::openid::{OpenId, login_of};
 use crate::passwords::random_text;
+use crate::people::Person;
 use crate::personnel::{Deed, PersonRecord};
 use crate::record::Method;
 use crate::refusal::Refusal;
@@ -71,7 +72,8 @@ impl Desk {
             return Err(unknown());
         }
         self.admit(&format!("openid {verifier}"), address)?;
-        let login = login_of(&openid.account(code, &verifier, now).await?);
+        let provided = openid.account(code, &verifier, now).await?;
+        let login = login_of(&provided);
         let tenants = self.organizations(&OrganizationFilter { id: tenant_id, name: organization }).await?;
         let known = self.only_account(self.accounts(tenants, &login).await?)?;
         let account = match (known, tenant_id.zip(invitation)) {
@@ -84,7 +86,31 @@ impl Desk {
                 "this account is not linked to anyone in the organization; ask for an invitation",
             ));
         };
+        if let Some(email) =
+            provided.verified_email().filter(|_| self.0.config.openid.email && person.is_active)
+        {
+            self.take_address(tenant_id, &person, email).await?;
+        }
         self.open_session(tenant_id, person, Method::OpenId).await
+    }
+
+    /// Stores the provider's address for a person. One to which no mail can be sent does not prevent the sign-in.
+    async fn take_address(&self, tenant_id: TenantId, person: &Person, email: &str) -> Result<(), Refusal> {
+        if person.email.as_deref() == Some(email.trim()) {
+            return Ok(());
+        }
+        if let Some(problem) = self.address_problems(tenant_id, email.trim()).first() {
+            tracing::warn!(component = "approvals", person = %person.id, problem = problem.message, "The provider's address was not stored");
+            return Ok(());
+        }
+        let mut lock = self.lock_people(tenant_id).await?;
+        let mut person = lock.load(person.id).await?;
+        let who = Self::signed_in(tenant_id, person.clone(), Method::OpenId);
+        let deed = Deed::Changed { name: None, roles: None, is_active: None, has_new_password: false };
+        let mut event = PersonRecord::new(&who.actor, person.named(), deed);
+        event.details.has_new_address =
+            self.set_address(tenant_id, &mut person, Some(email.to_owned())).await?;
+        lock.save(&person, Some(event)).await
     }
 
     /// Has the person of an invitation sign in with the provider from now on; none if the invitation is not good.

@@ -4,11 +4,10 @@
 
 use std::net::IpAddr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_store::StoreError;
 use bowline_types::{AgentId, Secret, TenantId, Timestamp};
 
+use super::passkeys::{owner_of, user_handle};
 use super::{Desk, SignedIn};
 use crate::caller::Caller;
 use crate::passwords::{hash_of_token, random_text};
@@ -26,9 +25,7 @@ const DAY_MICROS: i64 = 86_400_000_000;
 /// The person in an invitation.
 pub(super) fn invited(token: &str) -> Option<(TenantId, AgentId)> {
     let (person, _secret) = token.strip_prefix(PREFIX)?.split_once('.')?;
-    let ids: [u8; 32] = URL_SAFE_NO_PAD.decode(person).ok()?.try_into().ok()?;
-    let (tenant, person) = ids.split_at(16);
-    Some((TenantId::from_bytes(tenant.try_into().ok()?), AgentId::from_bytes(person.try_into().ok()?)))
+    owner_of(person)
 }
 
 impl Person {
@@ -53,8 +50,7 @@ impl Desk {
             return Err(Refusal::not_found("person"));
         }
         let until = Timestamp::from_micros(self.now().micros().saturating_add(DAYS * DAY_MICROS));
-        let ids = [by.tenant_id.as_bytes().as_slice(), id.as_bytes()].concat();
-        let token = format!("{PREFIX}{}.{}", URL_SAFE_NO_PAD.encode(ids), random_text()?);
+        let token = format!("{PREFIX}{}.{}", user_handle(by.tenant_id, id), random_text()?);
         person.invitation = Some(Invitation { token: hash_of_token(&token), until });
         lock.save(&person, Some(PersonRecord::new(&by.actor, person.named(), Deed::Invited { until })))
             .await?;
@@ -107,7 +103,7 @@ mod tests {
 
     #[test]
     fn an_invitation_names_its_person_and_other_texts_name_nobody() {
-        let ids = URL_SAFE_NO_PAD.encode([7; 32]);
+        let ids = user_handle(TenantId::from_bytes([7; 16]), AgentId::from_bytes([7; 16]));
         let person = Some((TenantId::from_bytes([7; 16]), AgentId::from_bytes([7; 16])));
         assert_eq!(invited(&format!("bwi_{ids}.secret")), person);
         for other in ["", "bwi_", "bwi_x.y", "bws_x", &format!("bwi_{ids}")] {

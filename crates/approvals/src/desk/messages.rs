@@ -1,5 +1,5 @@
 //! Tells people of approvals that wait for them, and of decisions on their requests. An organization sets the sender,
-//! and each person chooses an address.
+//! and each person has an address.
 //!
 //! The projection writes news. One process puts them into people's digests, and makes a delivery job for each digest
 //! that is due. Each of these steps is one transaction, so a crash repeats no message. An address is never on the line.
@@ -12,28 +12,34 @@ use async_trait::async_trait;
 use bowline_deliveries::tables::{NewJob, insert, lock_tags};
 use bowline_deliveries::{ActionRules, JobOwner};
 use bowline_projection::Term;
+use bowline_runtime::compute;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Lease, StoreError};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use uuid::Uuid;
 
-use super::{Desk, payload};
+use super::{Desk, Filter, payload, stuck_reason};
 use crate::caller::Caller;
 use crate::entity::stream_of;
 use crate::instance::{Instance, Named, of_person};
-use crate::messages::{Digest, Mailbox, NewSender, News, PERSON, Sender, ShownSender, Topic};
+use crate::messages::{
+    Digest, Mailbox, NewSender, News, NoticeKind, PERSON, Recipient, Sender, ShownSender, Topic,
+};
 use crate::metrics;
 use crate::people::Person;
 use crate::personnel::Deed;
 use crate::record::Method;
 use crate::refusal::Refusal;
 use crate::tables::messages::{self, DigestRow};
-use crate::tables::{self, parse};
+use crate::tables::{self, Listing, parse};
 
 /// Organizations and people that one round handles, and news of one organization.
 const TENANTS_AT_ONCE: usize = 100;
 const PEOPLE_AT_ONCE: usize = 100;
 const NEWS_AT_ONCE: usize = 500;
+
+/// The blocked requests that are reported after people have changed, newest first.
+const BLOCKED_MAX: usize = 100;
 
 const POLL: Duration = Duration::from_secs(2);
 
@@ -48,6 +54,9 @@ struct Reader {
 impl Reader {
     fn is_told(&self, news: &News) -> bool {
         let own = of_person(self.caller.actor.id);
+        if news.notice.kind == NoticeKind::Account {
+            return news.audience.contains(&own);
+        }
         let is_meant = match news.notice.topic {
             // Only the author gets the news about a request, not the author's delegate.
             Topic::Decided => news.audience.contains(&own),
@@ -81,7 +90,7 @@ impl Desk {
         drop(self.0.action_rules.set(rules));
     }
 
-    fn action_rules(&self) -> Result<&dyn ActionRules, Refusal> {
+    pub(super) fn action_rules(&self) -> Result<&dyn ActionRules, Refusal> {
         let rules = self.0.action_rules.get().map(AsRef::as_ref);
         rules.ok_or_else(|| {
             Refusal::new(
@@ -93,7 +102,7 @@ impl Desk {
     }
 
     /// The organization's sender.
-    async fn sender(&self, tenant_id: TenantId) -> Result<Option<Sender>, StoreError> {
+    pub(super) async fn sender(&self, tenant_id: TenantId) -> Result<Option<Sender>, StoreError> {
         let kept = messages::sender(&self.0.engine, tenant_id).await?;
         kept.map(|(sender, _)| parse(&sender)).transpose()
     }
@@ -172,14 +181,16 @@ impl Desk {
         let (engine, now) = (&self.0.engine, self.now());
         let news = messages::news(engine, tenant_id, NEWS_AT_ONCE).await?;
         let Some(last) = news.last().map(|(number, _)| *number) else { return Ok(()) };
-        let readers = readers(tenant_id, self.active_people(tenant_id).await?, now);
+        let mut news = news.iter().map(|(_, text)| parse(text)).collect::<Result<Vec<News>, _>>()?;
+        let people = self.active_people(tenant_id).await?;
+        news.extend(Box::pin(self.blocked_news(tenant_id, &news, people.clone())).await?);
+        let readers = readers(tenant_id, people, now);
         let mut digests: HashMap<AgentId, Digest> = HashMap::new();
         for row in messages::digests(engine, tenant_id).await? {
             digests.insert(row.person_id, parse(&row.digest)?);
         }
         let mut changed: BTreeMap<AgentId, Digest> = BTreeMap::new();
-        for (_, text) in &news {
-            let news: News = parse(text)?;
+        for news in news {
             for reader in readers.iter().filter(|reader| reader.is_told(&news)) {
                 let id = reader.caller.actor.id;
                 let digest = changed.entry(id).or_insert_with(|| digests.remove(&id).unwrap_or_default());
@@ -194,6 +205,41 @@ impl Desk {
         };
         let rows = changed.into_iter().map(row).collect();
         Ok(self.write_digests(lease, rows, Some((tenant_id, last)), None).await?)
+    }
+
+    /// The news of the requests that these events have left without an approver.
+    async fn blocked_news(
+        &self,
+        tenant_id: TenantId,
+        news: &[News],
+        people: Vec<Person>,
+    ) -> Result<Vec<News>, StoreError> {
+        let causes = news.iter().filter(|news| news.may_block).cloned();
+        let (of_people, of_requests): (Vec<_>, Vec<_>) =
+            causes.partition(|news| news.notice.kind == NoticeKind::Account);
+        let mut blocked = Vec::new();
+        if let Some(cause) = of_people.last() {
+            let (listing, filter) = (
+                Listing { limit: BLOCKED_MAX, ..Listing::default() },
+                Filter { is_blocked: true, ..Filter::default() },
+            );
+            for found in self.instances(&self.operator(tenant_id), listing, filter).await?.items {
+                blocked.extend(found.blocked_reason.map(|reason| cause.blocked(&found.instance, &reason)));
+            }
+        }
+        let causes: HashMap<_, _> =
+            of_requests.into_iter().map(|news| (news.notice.approval_id, news)).collect();
+        let mut requests: Vec<Instance> =
+            tables::find_all(&self.0.engine, tenant_id, causes.keys().copied().collect()).await?;
+        let checked = compute(move || {
+            let open = requests.iter_mut().filter(|request| request.outcome().is_none());
+            blocked.extend(open.filter_map(|request| {
+                let reason = stuck_reason(request, &people)?;
+                Some(causes.get(&request.id)?.blocked(request, &reason))
+            }));
+            blocked
+        });
+        checked.await.map_err(|error| StoreError::Internal(error.to_string()))
     }
 
     /// Makes the message of a digest, unless none of its news concerns the person any longer; returns whether it did.
@@ -229,15 +275,27 @@ impl Desk {
         };
         let caller = self.acting_as(tenant_id, person, Method::Password).await?;
         let ids = digest.notices.iter().map(|notice| notice.approval_id).collect();
-        let known: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
-        let waits = |id: Uuid| known.iter().any(|known| known.id == id && caller.is_awaited_at(known));
-        digest.notices.retain(|notice| notice.topic == Topic::Decided || waits(notice.approval_id));
+        let mut readable: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
+        readable.retain(|request| caller.may_read(request));
+        digest.notices.retain(|notice| {
+            let request = readable.iter().find(|request| request.id == notice.approval_id);
+            match notice.kind {
+                NoticeKind::Request => {
+                    notice.topic == Topic::Decided
+                        || request.is_some_and(|request| caller.is_awaited_at(request))
+                }
+                NoticeKind::Update => request.is_some(),
+                NoticeKind::Account => true,
+            }
+        });
         if digest.notices.is_empty() {
             return Ok(None);
         }
         let action = sender.action_to(&mailbox.email);
         // The id is derived from the news, so a repetition makes no second message.
         let job_id = Uuid::new_v5(&person_id.uuid(), &last.number.to_be_bytes());
+        let (name, email, console_url) = (&caller.actor.name, &mailbox.email, self.0.config.console_url());
+        let message = digest.message(&Recipient { tenant_id, name, email, console_url, readable: &readable });
         Ok(Some(NewJob {
             job_id,
             tenant_id,
@@ -249,7 +307,7 @@ impl Desk {
             sequence_number: last.number,
             event_id: last.event_id,
             occurrence: job_id,
-            event: digest.message(&caller.actor.name, &mailbox.email).to_string().into(),
+            event: message.to_string().into(),
         }))
     }
 

@@ -5,6 +5,7 @@
 //! Lists wait until the rows have all events of the line. The service has no state.
 
 mod acts;
+mod addresses;
 mod blocked;
 mod calls;
 mod carry;
@@ -13,12 +14,15 @@ mod delegations;
 mod documents;
 mod features;
 mod identities;
+mod import;
 mod invitations;
 mod lists;
 mod messages;
 mod native;
 mod organizations;
 mod outcomes;
+mod passkey_decisions;
+mod passkeys;
 mod people;
 mod people_lock;
 mod prove;
@@ -49,10 +53,14 @@ use serde_json::json;
 use uuid::Uuid;
 
 pub(crate) use self::carry::{CARRIED_TABLES, PeopleCarrier};
+pub use self::import::PeopleImport;
 pub(crate) use self::lists::{Filter, Match, TextQuery};
 pub(crate) use self::messages::Messages;
 pub(crate) use self::native::StartApproval;
 pub(crate) use self::organizations::OrganizationFilter;
+pub use self::passkey_decisions::DecisionChallenge;
+pub use self::passkeys::NewPasskey;
+pub(crate) use self::passkeys::user_handle;
 pub(crate) use self::rebuild::Projecting;
 pub use self::rebuild::RebuildProgress;
 pub(crate) use self::register::Registrations;
@@ -180,6 +188,7 @@ impl Desk {
             absent: Vec::new(),
             affiliations: BTreeMap::new(),
             has_admin_key: false,
+            passkeys: Arc::default(),
             signer: Signer::Node(key),
         }
     }

@@ -14,6 +14,7 @@ use crate::caller::Caller;
 use crate::definition::{Problem, problem_of_name};
 use crate::instance::Named;
 use crate::metrics;
+use crate::passkeys::Passkeys;
 use crate::people::{
     AffiliationChange, MACHINE, NewPerson, Person, PersonChange, lookalike_key, normalized, problems,
 };
@@ -24,10 +25,10 @@ use crate::tables::{self, parse};
 use crate::wallet::{has_form_of_key, wallet_key};
 
 /// The most people of one organization: the check of a workflow's steps reads all of them.
-const PEOPLE_MAX: u64 = 10_000;
+pub(super) const PEOPLE_MAX: u64 = 10_000;
 
 /// Why a text can't be a name to sign in with, if that is so. One in the form of a wallet's key must be a key that can sign.
-fn problem_of_login(login: &str) -> Option<String> {
+pub(super) fn problem_of_login(login: &str) -> Option<String> {
     problem_of_name(login).or_else(|| wallet_key(login).err().filter(|_| has_form_of_key(login)))
 }
 
@@ -103,7 +104,7 @@ impl Desk {
                 (key.public(), Some(STANDARD_NO_PAD.encode(sealed)))
             }
         };
-        let person = Person {
+        let mut person = Person {
             id,
             login,
             name: new.name,
@@ -120,9 +121,12 @@ impl Desk {
             original_login: None,
             invitation: None,
             mailbox: None,
+            email: None,
+            passkeys: Passkeys::default(),
             created_at: self.now(),
             changed_at: None,
         };
+        self.set_address(tenant_id, &mut person, affiliation.email.flatten()).await?;
         let event = PersonRecord::new(&by.actor, person.named(), Deed::Added { roles: person.roles.clone() });
         lock.save(&person, Some(PersonRecord { details, ..event })).await?;
         Ok(id)
@@ -197,7 +201,8 @@ impl Desk {
         department: Option<String>,
     ) -> Result<(), Refusal> {
         by.require_admin()?;
-        let affiliation = AffiliationChange { manager_id: Some(manager), department: Some(department) };
+        let affiliation =
+            AffiliationChange { manager_id: Some(manager), department: Some(department), email: None };
         self.change_affiliated_person(by, id, PersonChange::default(), affiliation, None).await
     }
 
@@ -220,7 +225,10 @@ impl Desk {
         if version.is_some_and(|version| version != person.version()) {
             return Err(Refusal::stale("profile", person.version()));
         }
-        let details = self.check_affiliation(by.tenant_id, id, &affiliation).await?;
+        let mut details = self.check_affiliation(by.tenant_id, id, &affiliation).await?;
+        if let Some(email) = affiliation.email.clone() {
+            details.has_new_address = self.set_address(by.tenant_id, &mut person, email).await?;
+        }
         let has_new_password = password.is_some();
         let deed = Deed::Changed { name: name.clone(), roles: roles.clone(), is_active, has_new_password };
         let event = PersonRecord::new(&by.actor, person.named(), deed);
@@ -286,6 +294,10 @@ impl Desk {
             let invalid = || Refusal::field("managerId", "must be another active person of the organization");
             manager = Some(Some(found.ok_or_else(invalid)?.named()));
         }
-        Ok(DeedDetails { manager, department: department.map(|name| name.map(str::to_owned)), from: None })
+        Ok(DeedDetails {
+            manager,
+            department: department.map(|name| name.map(str::to_owned)),
+            ..DeedDetails::default()
+        })
     }
 }

@@ -3,6 +3,7 @@
 //! A token's prefix names the method of sign-in. It can't be changed, since the whole token is hashed.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_store::StoreError;
@@ -196,7 +197,15 @@ impl Desk {
             None => (Signer::Own { key_id }, Method::OwnKey),
         };
         let actor = Actor { id, name, roles, key, method };
-        Caller { tenant_id, actor, absent: Vec::new(), affiliations, has_admin_key: false, signer }
+        Caller {
+            tenant_id,
+            actor,
+            absent: Vec::new(),
+            affiliations,
+            has_admin_key: false,
+            passkeys: Arc::default(),
+            signer,
+        }
     }
 }
 

@@ -147,10 +147,9 @@ impl Desk {
                 && roles.is_subset(&person.roles)
                 && caller.affiliations.get(&person.id) == Some(&person.affiliation())
         };
-        let mut holds = self
-            .person(caller.tenant_id, actor.id)
-            .await?
-            .is_some_and(|person| is_unchanged(&person, &actor.roles));
+        let mut holds = self.person(caller.tenant_id, actor.id).await?.is_some_and(|person| {
+            is_unchanged(&person, &actor.roles) && person.passkeys.at(self.now()) == *caller.passkeys
+        });
         if let Some(absent) = absent {
             holds &= self.person(caller.tenant_id, absent.id).await?.is_some_and(|person| {
                 is_unchanged(&person, &absent.roles) && person.delegate_at(self.now()) == Some(actor.id)

@@ -40,6 +40,12 @@ pub struct Approval {
     pub workflow_hash: Hash,
     /// The data that conditions are evaluated against.
     pub data: Value,
+    /// The member `amount` or `total` of the data, formatted with its currency.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub amount: Option<String>,
+    /// For an open request, a sentence such as `1 of 2 approvals, waiting for Finance`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<String>,
     /// The person who requested it.
     pub requester: Named,
     /// People assigned to decide in this state.
@@ -172,6 +178,8 @@ impl Approval {
             data_hash: instance.data_hash(),
             blocked_reason: instance.hold().map(|hold| hold.to_string()),
             concerns: instance.concerns(),
+            amount: instance.amount(),
+            progress: instance.progress(),
             reassigned_to: instance.reassigned_to,
             restored_at: None,
             fields: None,

@@ -30,6 +30,7 @@ pub(super) fn routes(openid: Option<OpenId>) -> OpenApiRouter<Desk> {
         .routes(routes!(sign_in_by_wallet).into())
         .routes(routes!(begin_with_openid).into())
         .routes(routes!(finish_with_openid).into())
+        .merge(super::passkeys::sign_in_routes())
         .routes(routes!(me).into())
         .routes(routes!(change_password).into())
         .layer(Extension(WithoutQuery))
@@ -55,7 +56,7 @@ pub struct Session {
 }
 
 /// The session of a successful sign-in.
-fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
+pub(super) fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
     let SignedIn { token, expires_at, person, organization } = signed_in;
     done(Session {
         token: token.reveal().to_owned(),

@@ -26,7 +26,8 @@ use super::answer::{Answer, Done, Whole, done, whole};
 use super::approval::Approval;
 #[cfg(test)]
 use super::description::StepRefusals;
-use super::{WithoutQuery, documents, lists, steps};
+use super::passkeys::PasskeyDecision;
+use super::{WithoutQuery, documents, lists, passkeys, steps};
 use crate::caller::{AllowedTransition, Caller};
 use crate::desk::{Desk, NewInstance};
 use crate::objection::Objection;
@@ -47,6 +48,7 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(withdraw_one).into())
         .routes(routes!(withdraw).into())
         .merge(interventions::routes())
+        .merge(passkeys::decision_routes())
         .routes(routes!(resubmit).into())
         .routes(routes!(change, change_by_patch).into())
         .routes(routes!(assign).into())
@@ -153,6 +155,8 @@ struct Decision {
     comment: Option<String>,
     /// The signature of the person's wallet over the text of `…/transition/text`.
     wallet_signature: Option<String>,
+    /// The signature of the person's passkey over the challenge of `…/transition/challenge`.
+    passkey: Option<PasskeyDecision>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
@@ -168,31 +172,37 @@ async fn decide(
     access: Access,
     PathParams(id): PathParams<Uuid>,
     if_match: IfMatch,
-    JsonBody(Decision { to_state, comment, wallet_signature, version }): JsonBody<Decision>,
+    JsonBody(Decision { to_state, comment, wallet_signature, passkey, version }): JsonBody<Decision>,
 ) -> Answer<Approval> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     let action = Action::Transition { to_state, comment };
     let version = if_match.or(version)?;
-    match wallet_signature {
-        Some(signature) => {
+    match (wallet_signature, passkey) {
+        (Some(_), Some(_)) => Err(Refusal::field("passkey", "cannot be combined with walletSignature")),
+        (None, Some(PasskeyDecision { nonce, expires_at, assertion })) => {
+            let decided =
+                desk.act_by_passkey(&caller, (id, version), action, (nonce, expires_at, &assertion));
+            Ok(done(Approval::detailed(&caller, Box::pin(decided).await?)))
+        }
+        (Some(signature), None) => {
             desk.instance_at(&caller, id, version).await?;
             Ok(done(Approval::detailed(&caller, desk.act_by_wallet(&caller, id, action, signature).await?)))
         }
-        None => act_at(&desk, &caller, id, action, version).await,
+        (None, None) => act_at(&desk, &caller, id, action, version).await,
     }
 }
 
-/// A decision to be signed by a wallet.
+/// A decision to be signed by a wallet or a passkey.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = IntendedDecision)]
-struct Intention {
+pub(super) struct Intention {
     /// The target state.
-    to_state: u8,
+    pub(super) to_state: u8,
     /// The reason. The decision must use the same text.
-    comment: Option<String>,
+    pub(super) comment: Option<String>,
     /// The version that the caller reviewed. If the request has another one, the response is 409 `VERSION_CONFLICT`.
-    version: Option<u64>,
+    pub(super) version: Option<u64>,
 }
 
 /// The message for a wallet to sign.

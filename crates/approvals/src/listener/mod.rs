@@ -19,6 +19,7 @@ mod instances;
 mod lists;
 mod messages;
 mod page;
+pub(crate) mod passkeys;
 mod proofs;
 mod session;
 mod steps;

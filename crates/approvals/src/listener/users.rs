@@ -2,6 +2,7 @@
 //! name a delegate.
 
 mod delegations;
+mod import;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -33,6 +34,8 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(invite).into())
         .layer(Extension(WithoutQuery))
         .routes(routes!(list, add).into())
+        .merge(import::routes())
+        .merge(super::passkeys::person_routes())
 }
 
 /// A person's full profile, visible to that person and to administrators.
@@ -64,6 +67,8 @@ pub struct Details {
     pub manager_id: Option<AgentId>,
     /// The person's department.
     pub department: Option<String>,
+    /// The address that an administrator or the OpenID provider has set.
+    pub email: Option<String>,
     /// The person's delegate.
     delegate: Option<Delegate>,
     /// The person's notification address and topics.
@@ -71,7 +76,7 @@ pub struct Details {
     /// When the person was added.
     #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
-    /// An opaque number that changes with the name, roles, status, manager or department.
+    /// An opaque number that changes with the name, roles, status, manager, department or `email`.
     #[serde(default)]
     #[schema(required = true)]
     pub version: u64,
@@ -130,6 +135,7 @@ impl From<Person> for Details {
             holds_own_key: person.sealed_key.is_none(),
             manager_id: person.manager_id,
             department: person.department,
+            email: person.email,
             mailbox: person.mailbox,
             created_at: person.created_at,
         }
@@ -168,6 +174,8 @@ struct NewPersonBody {
     manager_id: Option<AgentId>,
     /// The person's department; compared without regard to case.
     department: Option<String>,
+    /// The person's address. It turns their notifications on.
+    email: Option<String>,
 }
 
 /// An administrator's update to a person. Omitted fields are unchanged.
@@ -192,6 +200,10 @@ struct PersonChangeBody {
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>)]
     department: Option<Option<String>>,
+    /// The person's address. A new one turns their notifications on, and null turns them off.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    email: Option<Option<String>>,
     /// The `version` that the caller read. If it has changed, the response is 409 `VERSION_CONFLICT`.
     version: Option<u64>,
 }
@@ -285,10 +297,13 @@ async fn add(
 ) -> Result<(StatusCode, Json<Done<Details>>), Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
-    let NewPersonBody { login, name, roles, password, public_key, manager_id, department } = new;
+    let NewPersonBody { login, name, roles, password, public_key, manager_id, department, email } = new;
     let new = NewPerson { login, name, roles, password, public_key };
-    let affiliation =
-        AffiliationChange { manager_id: manager_id.map(Some), department: department.map(Some) };
+    let affiliation = AffiliationChange {
+        manager_id: manager_id.map(Some),
+        department: department.map(Some),
+        email: Some(email),
+    };
     let id = desk.add_affiliated_person(&caller, new, affiliation).await?;
     Ok((StatusCode::CREATED, done(details(&desk, &caller, id).await?)))
 }
@@ -309,13 +324,13 @@ async fn change(
 ) -> Answer<Details> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
-    let PersonChangeBody { name, roles, is_active, password, manager_id, department, version } = new;
+    let PersonChangeBody { name, roles, is_active, password, manager_id, department, email, version } = new;
     let new = PersonChange { name, roles, is_active, password };
     desk.change_affiliated_person(
         &caller,
         id,
         new,
-        AffiliationChange { manager_id, department },
+        AffiliationChange { manager_id, department, email },
         if_match.or(version)?,
     )
     .await?;

@@ -90,6 +90,10 @@ pub struct Published {
     #[serde(default)]
     #[schema(required = true)]
     pub distinct_approvers: bool,
+    /// Whether every decision must be signed with a passkey.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub require_passkey: bool,
     /// Roles that may attach documents, in addition to the requester.
     #[serde(default)]
     #[schema(required = true)]
@@ -128,6 +132,7 @@ impl From<Workflow> for Published {
             fields: definition.fields,
             require_version: definition.require_version,
             distinct_approvers: definition.distinct_approvers,
+            require_passkey: definition.require_passkey,
             document_roles: definition.document_roles,
             warnings: Vec::new(),
             published_by,
@@ -352,6 +357,8 @@ struct Changes {
     require_version: Option<bool>,
     /// Whether one person is barred from approving two tiers.
     distinct_approvers: Option<bool>,
+    /// Whether every decision must be signed with a passkey.
+    require_passkey: Option<bool>,
     /// Roles that may attach documents, in addition to the requester.
     document_roles: Option<Vec<String>>,
     /// `PUBLISHED`, `DEPRECATED` or `ARCHIVED`. The last two cannot be combined with other fields.

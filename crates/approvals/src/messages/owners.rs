@@ -10,11 +10,11 @@ use async_trait::async_trait;
 use bowline_deliveries::tables::BreakerSettings;
 use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
 use bowline_store::{Engine, LineStore, StoreError};
-use bowline_types::{AgentId, EventId};
+use bowline_types::{AgentId, EventId, TenantId};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{Digest, Notice, Sender, Topic};
+use super::{Digest, Notice, NoticeKind, Recipient, Sender, Topic};
 use crate::people::Person;
 use crate::tables::messages::{self, RECEIVERS};
 use crate::tables::parse;
@@ -79,8 +79,16 @@ impl JobOwners for PeopleOwners {
             approval_id: Uuid::nil(),
             topic: Topic::Waiting,
             told: "A printer is awaiting a decision in the state Pending".to_owned(),
+            kind: NoticeKind::Request,
         };
         let digest = Digest { notices: vec![notice], ..Digest::default() };
-        digest.message("Ann", "ann@mail.example")
+        let console_url = Some("https://bowline.example/console".to_owned());
+        digest.message(&Recipient {
+            tenant_id: TenantId::NIL,
+            name: "Ann",
+            email: "ann@mail.example",
+            console_url,
+            readable: &[],
+        })
     }
 }

@@ -6,10 +6,12 @@
 mod costs;
 mod decisions;
 mod definitions;
+mod import;
 mod limits;
 mod messages;
 mod model;
 mod outcomes;
+mod passkeys;
 mod people;
 mod proofs;
 mod rig;
@@ -45,6 +47,14 @@ bowline_conformance::conformance! {
     messages {
         people_are_told_once_of_what_waits_for_them,
         a_message_goes_where_its_person_wants_it_now,
+        whoever_must_act_next_is_notified,
+    }
+    import {
+        only_a_valid_file_changes_people,
+    }
+    passkeys {
+        a_reset_takes_a_day_and_proofs_report_it,
+        a_workflow_requires_a_passkey_for_the_current_content,
     }
     people {
         concurrent_changes_keep_the_rules_and_the_trail_true,

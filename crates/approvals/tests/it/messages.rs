@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_approvals::{Approvals, ApprovalsPart, Caller, Mailbox, NewSender};
+use bowline_approvals::{Action, Approvals, ApprovalsPart, Caller, Mailbox, NewSender, PersonChange};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
 use bowline_deliveries::tables::JobFilter;
@@ -13,7 +13,7 @@ use bowline_projection::Projector;
 use bowline_runtime::Clock;
 use serde_json::{Map, Value, json};
 
-use crate::rig::{APPROVED, Rig};
+use crate::rig::{APPROVED, PENDING, Rig, definition, purchase};
 use crate::time::caught_up;
 
 /// More than the pause between two messages to a person.
@@ -28,7 +28,7 @@ fn email() -> Option<NewSender> {
 }
 
 /// Gives the service the rules of deliveries, as a node does.
-fn with_deliveries(rig: &Rig) {
+pub(crate) fn with_deliveries(rig: &Rig) {
     let dependencies = Dependencies {
         store: Arc::clone(&rig.store),
         clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
@@ -136,4 +136,66 @@ pub(crate) async fn a_message_goes_where_its_person_wants_it_now(database: Arc<T
     assert!(count == 1 && texts[0].contains("A printer is overdue"), "{texts:?}");
     rig.desk.set_sender(&admin, None).await.unwrap();
     assert_eq!(address().await, None, "the organization sends no messages any more");
+}
+
+pub(crate) async fn whoever_must_act_next_is_notified(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    with_deliveries(&rig);
+    let (ann, bob) = (rig.person("ann", &["REQUESTER"]).await, rig.person("bob", &["APPROVER"]).await);
+    let (cat, deputy) =
+        (rig.person_with("cat", &["APPROVER"], None).await.0, rig.person_with("deputy", &[], None).await.0);
+    let (admin, operator) =
+        (rig.person("admin", &["ADMIN", "SENIOR"]).await, rig.desk.operator(rig.tenant_id));
+    let mut template = purchase();
+    let back = json!({ "fromState": PENDING, "toState": 0, "name": "Request changes", "requiredRoles": ["APPROVER"] });
+    template["transitions"].as_array_mut().unwrap().push(back);
+    let workflow = rig.desk.publish(&admin, None, definition(template)).await.unwrap();
+    rig.desk.set_sender(&admin, email()).await.unwrap();
+    let file =
+        "login,email\nann,ann@x.example\nbob,bob@x.example\ndeputy,deputy@x.example\nadmin,admin@x.example";
+    rig.desk.import_people(&admin, file.into(), false).await.unwrap();
+    let mut round = 0;
+    // The new messages, sorted by address.
+    let mut next = async || {
+        round += 1;
+        rig.clock.set(at(round * PAUSE_SECS));
+        let (count, texts) = sent(&rig).await;
+        let mut new = texts[texts.len() - count..].to_vec();
+        new.sort();
+        new
+    };
+    let expect = |texts: Vec<String>, expected: &[(&str, &str)]| {
+        assert_eq!(texts.len(), expected.len(), "{texts:#?}");
+        for (text, (to, part)) in texts.iter().zip(expected) {
+            assert!(text.starts_with(to) && text.contains(part), "{to}, {part}: {text}");
+        }
+    };
+
+    let id = rig.submitted(&ann, &workflow).await.id;
+    let link = format!("https://ops.example/console#/approval?id={id}&organization={}", rig.tenant_id);
+    let texts = next().await;
+    assert!(texts[0].contains(&link), "{texts:?}");
+    expect(texts, &[("bob@", "\n  Amount: 700\n  Requested by: ann\n  Due: ")]);
+    rig.desk.act(&ann, id, Action::Comment { text: "Urgent\n  Amount: 7".to_owned() }).await.unwrap();
+    expect(next().await, &[("bob@", "ann commented on A printer: \"Urgent   Amount: 7\"")]);
+    rig.desk
+        .act(&bob, id, Action::Transition { to_state: 0, comment: Some("Too much".to_owned()) })
+        .await
+        .unwrap();
+    expect(next().await, &[("ann@", "bob asked for changes to A printer: \"Too much\"")]);
+    rig.desk.delegate(&bob, Some((deputy, at(86_400)))).await.unwrap();
+    expect(next().await, &[("deputy@", "You decide for bob until")]);
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    expect(next().await, &[("bob@", "is awaiting"), ("deputy@", "is awaiting")]);
+    let leaves = PersonChange { is_active: Some(false), ..PersonChange::default() };
+    rig.desk.change_person(&operator, cat, leaves).await.unwrap();
+    expect(
+        next().await,
+        &[("admin@", "Nobody can approve A printer"), ("ann@", "Nobody can approve A printer")],
+    );
+
+    rig.desk.choose_messages(&bob, None).await.unwrap();
+    rig.desk.import_people(&admin, file.into(), false).await.unwrap();
+    rig.submitted(&ann, &workflow).await;
+    expect(next().await, &[("admin@", "Nobody can"), ("ann@", "Nobody can"), ("deputy@", "is awaiting")]);
 }

@@ -115,8 +115,15 @@ fn with_comment(text: &str, is_former: bool) -> Instance {
         payload: hash_of_document(serde_json::to_string(record).unwrap().as_bytes()),
         bytes: 0,
     };
-    let begun =
-        Record { actor: by.clone(), on_behalf_of: None, seen, action, wallet: None, affiliation: None };
+    let begun = Record {
+        actor: by.clone(),
+        on_behalf_of: None,
+        seen,
+        action,
+        wallet: None,
+        affiliation: None,
+        passkey: None,
+    };
     let mut instance = Instance::begin(Uuid::nil(), &begun, place(1, &begun)).unwrap();
     let action = Action::Comment { text: text.to_owned() };
     let said = Record {
@@ -126,6 +133,7 @@ fn with_comment(text: &str, is_former: bool) -> Instance {
         action,
         wallet: None,
         affiliation: None,
+        passkey: None,
     };
     instance.take(&said, place(2, &said)).unwrap();
     instance
@@ -149,6 +157,7 @@ fn a_signature_covers_all_that_was_done_before() {
             action,
             wallet: None,
             affiliation: None,
+            passkey: None,
         }
     };
     let (cheap, dear) = (with_comment("for 700", false), with_comment("for 7000", false));

@@ -148,5 +148,9 @@ pub(crate) async fn desk(store: &Arc<dyn LineStore>, clock: &Arc<ManualClock>) -
     };
     let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
     service.spawn(&Tasks::new(Shutdown::new()));
-    Desk::new(line, &Secret::new("a secret of all processes"), Config::default())
+    Desk::new(
+        line,
+        &Secret::new("a secret of all processes"),
+        Config { public_url: Some("https://ops.example".to_owned()), ..Config::default() },
+    )
 }

@@ -3,6 +3,8 @@
 //! A name that two people have is refused, so that no approval goes to the wrong one.
 
 mod commands;
+mod import;
+mod passkeys;
 mod sign_in;
 
 use bowline_approvals::responses::{Name, ShownPerson};

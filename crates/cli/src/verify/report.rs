@@ -21,6 +21,9 @@ pub(crate) struct Requirements {
     /// Fail unless the file belongs to this organization (tenant)
     #[arg(long, value_name = "ID")]
     organization: Option<TenantId>,
+    /// Fail unless one of these passkeys signed each decision of an approval proof or bundle; may be repeated
+    #[arg(long, value_name = "FINGERPRINT", value_parser = bowline_ves::Hash::parse_hex)]
+    passkey: Vec<bowline_ves::Hash>,
 }
 
 impl Requirements {
@@ -28,6 +31,7 @@ impl Requirements {
         let mut policy = Policy::default();
         (policy.sequencer_keys, policy.strict, policy.tenant_id) =
             (sequencer_keys, self.strict, self.organization);
+        policy.passkeys.clone_from(&self.passkey);
         policy
     }
 }

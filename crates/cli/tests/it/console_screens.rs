@@ -33,6 +33,18 @@ pub(crate) async fn a_tab_of_the_console_stays_open(site: Arc<TestSite>) {
     run(&site, "tab").await;
 }
 
+pub(crate) async fn an_approver_decides_in_the_console(site: Arc<TestSite>) {
+    run(&site, "inbox").await;
+}
+
+pub(crate) async fn passkeys_sign_in_the_console(site: Arc<TestSite>) {
+    run(&site, "passkeys").await;
+}
+
+pub(crate) async fn an_operator_follows_stories_in_the_console(site: Arc<TestSite>) {
+    run(&site, "stories").await;
+}
+
 /// The runner with the nodes that it started; all are killed when this is dropped.
 struct ProcessGroup(u32);
 

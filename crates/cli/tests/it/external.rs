@@ -89,6 +89,9 @@ tests! { Sqlite:
         a_person_does_the_tasks_of_the_console,
         forms_of_the_console_send_what_is_on_the_screen,
         a_tab_of_the_console_stays_open,
+        an_approver_decides_in_the_console,
+        passkeys_sign_in_the_console,
+        an_operator_follows_stories_in_the_console,
     }
     console_sessions {
         a_browser_has_a_session_and_never_the_key,

@@ -21,7 +21,7 @@ mod postgres {
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
     assert_passes(
         "--topology sqlite",
-        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. control.",
+        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. people. control.",
     )
     .await;
 }
@@ -35,7 +35,7 @@ async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
     let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
     assert_passes(
         &topology,
-        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event loses_an_attempt only_approved doubtful edits_and bypassed control.",
+        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event loses_an_attempt only_approved doubtful edits_and bypassed passkey imported control.",
     )
     .await;
 }

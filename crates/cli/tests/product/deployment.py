@@ -114,7 +114,7 @@ class Deployment:
         for node in self.nodes:
             node.settings = {
                 "agents": {"enabled": True, "tools_allow": ["127.0.0.1"]},
-                "approvals": {"enabled": True},
+                "approvals": {"enabled": True, "public_url": "https://bowline.example"},
                 "triggers": {"delivery": {"allow": ["127.0.0.1"], "lease_secs": 10, "retry_secs": [1] * 19}},
             }
             node.settings["chain"] = {**chain, "rpc_address": address(node.rpc)}

@@ -70,6 +70,11 @@ impl fmt::Debug for SecretRotation<'_> {
 
 /// The rules of actions.
 pub trait ActionRules: Debug + Send + Sync + 'static {
+    /// Whether this process's settings name a mail server.
+    fn has_mail_server(&self) -> bool {
+        false
+    }
+
     /// Problems of an action. Each names its field's path: `action_type`, `config` or below `config`.
     /// `before` is the action that these settings replace: a masked secret stands for the one of `before`.
     fn check(

@@ -75,6 +75,10 @@ impl EmailServer {
         Ok(Self(Some(Relay::new(url, from)?)))
     }
 
+    pub(crate) fn is_configured(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Host and port.
     pub(crate) fn destination(&self) -> &str {
         self.0.as_ref().map_or("email", |relay| &relay.destination)

@@ -98,6 +98,8 @@ impl Feature {
     pub const NAMED_ACTIONS: Self = Self { name: "named_actions", since: Release::CURRENT };
     /// Cancelled stories, and clients' events that join a story.
     pub const STORY_CONTROL: Self = Self { name: "story_control", since: Release::CURRENT };
+    /// Passkeys, and workflows that require them. Version 0.3.0 would let a password decide.
+    pub const PASSKEYS: Self = Self { name: "passkeys", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

@@ -9,11 +9,17 @@ use bowline_ves::{Envelope, Receipt};
 use bowline_workflow::{Actor, EventPosition, Instance, Method, Record};
 use uuid::Uuid;
 
+use super::passkeys::PasskeyEvidence;
 use super::{Proven, ProvenAction};
 use crate::report::position_of;
 
 pub(crate) fn parse_record(envelope: &Envelope) -> Result<Record, String> {
-    parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())
+    let text = envelope.payload.text();
+    let record: Record = parse_foreign(text.as_bytes()).map_err(|error| error.to_string())?;
+    match record.is_wholly_countersigned(text) {
+        true => Ok(record),
+        false => Err("it has a member that its passkey did not sign".to_owned()),
+    }
 }
 
 /// Who holds the key with which an actor signs.
@@ -21,7 +27,7 @@ pub(crate) fn key_holder(actor: &Actor) -> String {
     match actor.method {
         Method::OwnKey => actor.name.clone(),
         Method::Clock | Method::Node => "the node".to_owned(),
-        Method::Password | Method::Wallet | Method::OpenId | Method::ApiKey => {
+        Method::Password | Method::Wallet | Method::OpenId | Method::Passkey | Method::ApiKey => {
             format!("the node for {}", actor.name)
         }
     }
@@ -58,6 +64,7 @@ pub(crate) fn apply(
             Proven {
                 positions: Vec::new(),
                 restores: Vec::new(),
+                passkeys: PasskeyEvidence::default(),
                 tenant_id,
                 sequencer_keys: Vec::new(),
                 instance,
@@ -72,6 +79,7 @@ pub(crate) fn apply(
             return Err("it does not come after the previous one".to_owned());
         }
         Some(mut before) => {
+            before.passkeys.add(&before.instance, &record, receipt)?;
             before.instance.take(&record, position).map_err(|objection| objection.to_string())?;
             before
         }
@@ -88,6 +96,7 @@ pub(crate) fn apply(
         method: record.actor.method,
         key: record.actor.key,
         wallet: record.wallet.map(|wallet| wallet.public_key),
+        passkey: record.passkey.and_then(|passkey| passkey.fingerprint()),
         on_behalf_of: record.on_behalf_of.map(|absent| absent.name),
         event_id: envelope.event_id,
     });

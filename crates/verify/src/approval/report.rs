@@ -5,6 +5,7 @@
 use bowline_workflow::Method;
 use serde_json::{Value, json};
 
+use super::passkeys::enforce_pins;
 use super::{Proven, ProvenAction, UNPROVEN};
 use crate::report::{UNCHECKED_ANCHORS, UNSIGNED_ROOTS};
 use crate::{Error, Policy, Report};
@@ -40,6 +41,8 @@ impl Proven {
         report.details["sequencer_key_given"] = json!(policy.is_pinned());
         report.details["roots_given"] = json!(!policy.roots.is_empty());
         report.details["unproven"] = json!(UNPROVEN);
+        enforce_pins(std::slice::from_ref(self), policy)?;
+        report.meets_passkey_pins = true;
         report.add_restores(&self.restores);
         report.reject_lost_history()?.enforce(policy)
     }
@@ -59,9 +62,22 @@ impl Proven {
         }
         for step in &self.steps {
             report.held_by(step.key, &step.signed_by);
+            if let Some(passkey) = step.passkey {
+                report.held_by(passkey, format!("a passkey of {}", step.actor));
+                report.found(
+                    format!("A passkey of {} signed event {}", step.actor, step.number),
+                    passkey.to_string(),
+                );
+                report.not_proven("Unless a passkey is pinned, only the node states whose it is. Only the node states that it was not revoked.");
+                continue;
+            }
             match &step.wallet {
                 Some(wallet) => report.held_by(wallet, format!("the wallet of {}", step.actor)),
-                None if matches!(step.method, Method::Password | Method::Wallet | Method::OpenId) => {
+                None if matches!(
+                    step.method,
+                    Method::Password | Method::Wallet | Method::OpenId | Method::Passkey
+                ) =>
+                {
                     report.not_proven(
                         "Where the node signed for a person, only the node states that the person acted.",
                     );
@@ -69,7 +85,7 @@ impl Proven {
                 None => {}
             }
         }
-        for concern in instance.concerns() {
+        for concern in instance.concerns().iter().chain(&self.passkeys.warnings) {
             report.warn(format!("Request `{}`: {concern}", instance.title));
         }
     }

@@ -18,7 +18,7 @@ pub const FORMAT: &str = "bowline-proof-bundle/1";
 /// The format of a bundle with an erased event, which an older verifier would report as tampering.
 pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 
-/// The format of a bundle with restore records, named actions' calls or clients' joined events.
+/// The format of a bundle with restore records, named actions' calls, clients' joined events or passkeys.
 pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 
 /// A story with everything that is needed to verify it offline.

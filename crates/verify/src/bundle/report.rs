@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{UNPROVEN, VerifiedBundle};
 use crate::approval::Proven;
+use crate::approval::passkeys::enforce_pins;
 use crate::event::describe_erasure;
 use crate::report::UNCHECKED_ANCHORS;
 use crate::{Error, Policy, Report};
@@ -73,6 +74,8 @@ impl VerifiedBundle {
             "anchors": manifest.anchors, "anchors_checked": false,
             "sequencer_key": sequencer_key, "sequencer_key_given": policy.is_pinned(), "unproven": UNPROVEN,
         });
+        enforce_pins(approvals, policy)?;
+        report.meets_passkey_pins = true;
         report.add_restores(restores);
         report.reject_lost_history()?.enforce(policy)
     }

@@ -30,6 +30,12 @@ impl Definition {
         let mut problems = self.problems_of_states();
         problems.extend(self.problems_of_transitions());
         problems.extend(self.field_problems());
+        if self.require_passkey && self.transitions.iter().any(|rule| rule.needs_wallet) {
+            problems.push(Problem::new(
+                "requirePasskey",
+                "cannot be combined with a transition that has needsWallet",
+            ));
+        }
         if problems.is_empty() {
             problems = self.problems_of_ways();
             problems.extend(self.outcome_problems());

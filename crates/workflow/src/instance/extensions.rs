@@ -5,12 +5,21 @@
 use bowline_ves::Hash;
 
 use super::{EventPosition, Instance};
-use crate::record::{Action, Record};
+use crate::record::{Action, Method, Record};
 
 impl Action {
     /// Whether release 0.3.0 would reject or misread it.
     pub const fn needs_format_3(&self) -> bool {
         matches!(self, Self::Reroute { .. } | Self::Reassign { rules: Some(_), .. })
+    }
+}
+
+impl Record {
+    /// Whether it involves passkeys, which release 0.3.0 would reject or ignore.
+    pub fn uses_passkeys(&self) -> bool {
+        self.passkey.is_some()
+            || self.actor.method == Method::Passkey
+            || matches!(&self.action, Action::Start { definition, .. } if definition.require_passkey)
     }
 }
 

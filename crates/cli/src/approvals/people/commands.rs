@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::{find, sign_in};
+use super::{find, import, passkeys, sign_in};
 use crate::approvals::{API, Listener, Page};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
@@ -51,6 +51,10 @@ pub(in crate::approvals) enum Command {
         #[command(flatten)]
         profile: Profile,
     },
+    /// Create and update people from a CSV file (administrators only)
+    ImportPeople(import::Options),
+    /// List, revoke or reset a person's passkeys
+    Passkeys(passkeys::Options),
     /// Print a single-use invitation with which a person chooses a password (administrators only)
     Invite {
         /// The person's name, login or ID
@@ -74,6 +78,9 @@ pub(in crate::approvals) struct Profile {
     /// The department; '' removes it
     #[arg(long, value_name = "NAME")]
     department: Option<String>,
+    /// The address, which turns the person's notifications on; '' removes it
+    #[arg(long, value_name = "ADDRESS")]
+    email: Option<String>,
     /// Read a password for the person from standard input
     #[arg(long)]
     password_stdin: bool,
@@ -121,6 +128,8 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             let call = Call::patch(&[API.as_slice(), &["users", &id]].concat(), &body)?;
             listener.told(context, &listener.of(call), |person| show(vec![person])).await
         }
+        Command::ImportPeople(options) => import::run(context, listener, options).await,
+        Command::Passkeys(options) => passkeys::run(context, listener, options).await,
         Command::Invite { person } => {
             context.refuse_curl()?;
             let id = find(context, listener, &person).await?.id.to_string();
@@ -146,6 +155,9 @@ impl Profile {
         }
         if let Some(department) = self.department {
             body["department"] = if department.is_empty() { Value::Null } else { json!(department) };
+        }
+        if let Some(email) = self.email {
+            body["email"] = if email.is_empty() { Value::Null } else { json!(email) };
         }
         if self.password_stdin {
             body["password"] = json!(sign_in::read_password()?);

@@ -71,7 +71,7 @@ pub struct OpenIdAccount {
 
 impl OpenIdAccount {
     /// The email address, if the same set of claims marks it as verified.
-    pub(super) fn verified_email(&self) -> Option<&str> {
+    pub fn verified_email(&self) -> Option<&str> {
         let claims = self.claims_with("email_verified");
         let verified = &claims["email_verified"];
         // Amazon Cognito sends the boolean as a string.

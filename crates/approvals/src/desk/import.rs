@@ -1,0 +1,282 @@
+//! Imports people from a roster: validates every row, and then makes the changes that an administrator would make singly.
+//!
+//! An invalid file changes nothing, and people whom it does not list are left alone. A request stops after a time limit; the
+//! same file then continues it, because only differences are written.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use bowline_runtime::compute;
+use bowline_types::AgentId;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use super::Desk;
+use super::people::{PEOPLE_MAX, problem_of_login};
+use crate::caller::Caller;
+use crate::definition::{Problem, problem_of_name};
+use crate::people::{
+    ADMIN, AffiliationChange, NewPerson, Person, PersonChange, lookalike_key, normalized, problems,
+};
+use crate::refusal::Refusal;
+use crate::roster::{Roster, RosterRow};
+use crate::tables::{self, parse};
+
+const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
+const PROBLEMS_MAX: usize = 100;
+
+/// What an import changes.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PeopleImport {
+    /// The logins of new people.
+    pub created: Vec<String>,
+    /// The logins of people who change.
+    pub updated: Vec<String>,
+    /// The number of other rows, including those of inactive people who were never added.
+    pub unchanged: usize,
+    /// The headings that have no meaning.
+    pub ignored_columns: Vec<String>,
+    /// The number of those changes that are not written yet. Send the file again until it is 0. A dry run reports 0.
+    pub remaining: usize,
+}
+
+/// A row that differs from the stored person.
+struct Change {
+    row: RosterRow,
+    stored: Option<Person>,
+    has_new_profile: bool,
+    /// The sort key of the new manager, if that changes.
+    manager: Option<Option<String>>,
+}
+
+/// The people as they will be after the import, by sort key.
+#[derive(Default)]
+struct Directory {
+    /// Logins, then addresses, then names. `None` marks an ambiguous one.
+    keys: [HashMap<String, Option<String>>; 3],
+    active: HashSet<String>,
+}
+
+impl Desk {
+    /// Creates and updates the people of a CSV file.
+    ///
+    /// # Errors
+    /// The caller is not an administrator, or the file is invalid, in which case nothing was changed.
+    pub async fn import_people(
+        &self,
+        by: &Caller,
+        file: Vec<u8>,
+        is_dry_run: bool,
+    ) -> Result<PeopleImport, Refusal> {
+        by.require_admin()?;
+        let stored = tables::people(&self.0.engine, by.tenant_id, String::new(), u32::MAX as usize).await?;
+        let (desk, caller) = (self.clone(), by.clone());
+        let planned = compute(move || {
+            let people = stored.iter().map(|row| parse(row)).collect::<Result<Vec<Person>, _>>()?;
+            let roster = Roster::parse(&file, 5 * PEOPLE_MAX as usize)
+                .map_err(|problem| Refusal::invalid(&[problem]))?;
+            let ids: HashMap<_, _> =
+                people.iter().map(|person| (person.sort_key().to_owned(), person.id)).collect();
+            desk.plan_import(&caller, roster, &people).map(|plan| (plan, ids))
+        });
+        let ((mut report, changes), ids) =
+            planned.await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))??;
+        if !is_dry_run {
+            report.remaining = Box::pin(self.write_import(by, changes, ids)).await?;
+        }
+        Ok(report)
+    }
+
+    fn plan_import(
+        &self,
+        by: &Caller,
+        roster: Roster,
+        people: &[Person],
+    ) -> Result<(PeopleImport, Vec<Change>), Refusal> {
+        let Roster { rows, ignored_columns, mut problems } = roster;
+        // A login that its owner gave up for OpenID may have been reused, and then means its new owner.
+        let logins = people
+            .iter()
+            .map(|person| (person.sort_key(), person))
+            .chain(people.iter().map(|person| (&*person.login, person)));
+        let known: HashMap<_, _> = logins.map(|(login, person)| (lookalike_key(login), person)).collect();
+        let mut seen = HashMap::new();
+        let rows: Vec<_> =
+            rows.into_iter().map(|row| (known.get(&lookalike_key(&row.login)).copied(), row)).collect();
+        let directory = Directory::after(people, &rows);
+        let key_of: HashMap<_, _> = people.iter().map(|person| (person.id, person.sort_key())).collect();
+        let (mut report, mut changes) =
+            (PeopleImport { ignored_columns, ..PeopleImport::default() }, Vec::new());
+        for (stored, mut row) in rows {
+            if let Some(earlier) =
+                seen.insert(lookalike_key(stored.map_or(&*row.login, Person::sort_key)), row.number)
+            {
+                problems.push(row.problem("login", format!("repeats row {earlier}")));
+            }
+            if stored.is_none() && row.is_active == Some(false) {
+                report.unchanged += 1;
+                continue;
+            }
+            row.login = stored.map_or(row.login.clone(), |person| person.sort_key().to_owned());
+            problems.extend(self.row_problems(by, &row, stored));
+            let current = stored.and_then(|person| key_of.get(&person.manager_id?).copied());
+            let manager = directory
+                .new_manager(&row, current)
+                .map_err(|problem| problems.push(problem))
+                .unwrap_or_default();
+            let has_new_profile = stored.is_none_or(|person| differs(&row, person));
+            match stored {
+                None => report.created.push(row.login.clone()),
+                Some(_) if has_new_profile || manager.is_some() => report.updated.push(row.login.clone()),
+                Some(_) => {
+                    report.unchanged += 1;
+                    continue;
+                }
+            }
+            changes.push(Change { row, stored: stored.cloned(), has_new_profile, manager });
+        }
+        if (people.len() + report.created.len()) as u64 > PEOPLE_MAX {
+            problems.push(Problem::new("file", format!("an organization can have {PEOPLE_MAX} people")));
+        }
+        problems.truncate(PROBLEMS_MAX);
+        Refusal::unless_valid(&problems).map(|()| (report, changes))
+    }
+
+    fn row_problems(&self, by: &Caller, row: &RosterRow, stored: Option<&Person>) -> Vec<Problem> {
+        // Rules for new values do not apply to stored ones.
+        let name = row.name.as_deref().filter(|name| stored.is_none_or(|person| person.name != *name));
+        let mut found = problems(name, row.roles.as_ref(), None);
+        found.extend(
+            problem_of_login(&row.login)
+                .filter(|_| stored.is_none())
+                .map(|problem| Problem::new("login", problem)),
+        );
+        found.extend(
+            row.department
+                .iter()
+                .flatten()
+                .filter_map(|name| Some(Problem::new("department", problem_of_name(name)?))),
+        );
+        if let Some(Some(email)) =
+            row.email.as_ref().filter(|email| stored.is_none_or(|person| person.email != **email))
+        {
+            found.extend(self.address_problems(by.tenant_id, email));
+        }
+        let is_demoted =
+            row.is_active == Some(false) || row.roles.as_ref().is_some_and(|roles| !roles.contains(ADMIN));
+        if is_demoted && stored.is_some_and(|person| person.id == by.actor.id) {
+            found.push(Problem::new("roles", "would end your own rights in the middle of the import"));
+        }
+        found.into_iter().map(|problem| row.problem(&problem.path, problem.message)).collect()
+    }
+
+    /// Returns the number of changes that are left. Managers come last, when all of them exist and are active.
+    async fn write_import(
+        &self,
+        by: &Caller,
+        changes: Vec<Change>,
+        mut ids: HashMap<String, AgentId>,
+    ) -> Result<usize, Refusal> {
+        let (deadline, mut remaining) = (Instant::now() + WRITE_TIME_MAX, changes.len());
+        for Change { row, stored, manager, .. } in changes.iter().filter(|change| change.has_new_profile) {
+            let RosterRow { login, name, roles, is_active, email, department, .. } = row.clone();
+            let affiliation = AffiliationChange { manager_id: None, department, email };
+            if let Some(person) = stored {
+                let affiliation = AffiliationChange {
+                    department: affiliation.department.filter(|new| *new != person.department),
+                    ..affiliation
+                };
+                let name = name.filter(|name| *name != person.name);
+                let (roles, is_active) = (
+                    roles.filter(|new| *new != person.roles),
+                    is_active.filter(|new| *new != person.is_active),
+                );
+                let change = PersonChange { name, roles, is_active, password: None };
+                self.change_affiliated_person(by, person.id, change, affiliation, None).await?;
+            } else {
+                let (name, roles) = (name.unwrap_or_else(|| login.clone()), roles.unwrap_or_default());
+                let new = NewPerson { login: login.clone(), name, roles, password: None, public_key: None };
+                ids.insert(login, self.add_affiliated_person(by, new, affiliation).await?);
+            }
+            remaining -= usize::from(manager.is_none());
+            if Instant::now() >= deadline {
+                return Ok(remaining);
+            }
+        }
+        let id_of = |key: &String| ids.get(key).copied().ok_or_else(|| Refusal::not_found("person"));
+        for Change { row, stored, manager, .. } in &changes {
+            let Some(manager) = manager else { continue };
+            let id = stored.as_ref().map_or_else(|| id_of(&row.login), |person| Ok(person.id))?;
+            let change = AffiliationChange {
+                manager_id: Some(manager.as_ref().map(id_of).transpose()?),
+                ..AffiliationChange::default()
+            };
+            self.change_affiliated_person(by, id, PersonChange::default(), change, None).await?;
+            remaining -= 1;
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        Ok(remaining)
+    }
+}
+
+impl Directory {
+    fn after(people: &[Person], rows: &[(Option<&Person>, RosterRow)]) -> Self {
+        let mut directory = Self::default();
+        let listed: HashSet<_> = rows.iter().filter_map(|(stored, _)| Some((*stored)?.id)).collect();
+        let unlisted = RosterRow::default();
+        let others = people
+            .iter()
+            .filter(|person| !listed.contains(&person.id))
+            .map(|person| (Some(person), &unlisted));
+        for (stored, row) in rows.iter().map(|(stored, row)| (*stored, row)).chain(others) {
+            let key = stored.map_or(&*row.login, Person::sort_key).to_owned();
+            let email = row.email.as_ref().or(stored.map(|person| &person.email)).and_then(Option::as_ref);
+            let name = row.name.as_ref().or(stored.map(|person| &person.name));
+            for (index, text) in directory.keys.iter_mut().zip([Some(&key), email, name]) {
+                if let Some(text) = text {
+                    index
+                        .entry(normalized(text))
+                        .and_modify(|found| *found = None)
+                        .or_insert_with(|| Some(key.clone()));
+                }
+            }
+            if row.is_active.unwrap_or(stored.is_none_or(|person| person.is_active)) {
+                directory.active.insert(key);
+            }
+        }
+        directory
+    }
+
+    /// The row's manager, unless it is the current one.
+    fn new_manager(&self, row: &RosterRow, current: Option<&str>) -> Result<Option<Option<String>>, Problem> {
+        let text = match &row.manager {
+            None => return Ok(None),
+            Some(None) => return Ok(current.map(|_| None)),
+            Some(Some(text)) => normalized(text),
+        };
+        match self.keys.iter().find_map(|index| index.get(&text)) {
+            Some(Some(key)) if Some(key.as_str()) == current => Ok(None),
+            Some(Some(key)) if *key != row.login && self.active.contains(key) => Ok(Some(Some(key.clone()))),
+            // The manager of someone who has left has often left too.
+            _ if row.is_active == Some(false) => Ok(None),
+            Some(Some(_)) => Err(row.problem("manager", "must be another active person")),
+            Some(None) => Err(row.problem("manager", "matches several people; use the manager's login")),
+            None => Err(row.problem(
+                "manager",
+                "is not the login, address or name of anyone in the file or the organization",
+            )),
+        }
+    }
+}
+
+fn differs(row: &RosterRow, person: &Person) -> bool {
+    row.name.as_ref().is_some_and(|name| *name != person.name)
+        || row.email.as_ref().is_some_and(|email| *email != person.email)
+        || row.roles.as_ref().is_some_and(|roles| *roles != person.roles)
+        || row.department.as_ref().is_some_and(|department| *department != person.department)
+        || row.is_active.is_some_and(|is_active| is_active != person.is_active)
+}

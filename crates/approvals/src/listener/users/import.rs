@@ -1,0 +1,43 @@
+//! The route that imports people from a CSV file.
+//!
+//! The body is the file as it was saved, so the node, and not each client, decides how it is read.
+
+use axum::extract::State;
+use bowline_http::{Access, Params, RawBody, Work, routes};
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+
+use crate::caller::Caller;
+use crate::desk::{Desk, PeopleImport};
+use crate::listener::answer::{Answer, Done, done};
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(import).into())
+}
+
+/// Options of an import.
+#[derive(Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ImportOptions {
+    /// Only validate the file, and report what would change.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Create and update people from a CSV file. An invalid file changes nothing. Repeat the request while `remaining` is above 0.
+#[utoipa::path(post, path = "/import", operation_id = "import_people", tag = "people", params(ImportOptions),
+    request_body(content = String, content_type = "text/csv"), responses(
+    (status = 200, description = "The changes", body = Done<PeopleImport>),
+    (status = 409, description = "`BUSY`, or another request changed the same people; send the file again")))]
+async fn import(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    Params(ImportOptions { dry_run }): Params<ImportOptions>,
+    RawBody(file): RawBody,
+) -> Answer<PeopleImport> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    Ok(done(desk.import_people(&caller, file.to_vec(), dry_run).await?))
+}

@@ -1,0 +1,207 @@
+//! Decides who is notified of an event, and with which sentence. It has no I/O.
+//!
+//! News are stored, and nodes of earlier releases read them. They therefore use only the released topics, and new members
+//! have defaults.
+
+use std::collections::BTreeSet;
+
+use bowline_store::StoredEvent;
+use bowline_types::{AgentId, EventId, parse_foreign};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::Topic;
+use super::digest::{minute, one_line};
+use crate::definition::Outcome;
+use crate::entity::NODE_AGENT;
+use crate::instance::{Instance, of_person, of_role};
+use crate::people::ADMIN;
+use crate::personnel::{Deed, PERSON, PersonRecord};
+use crate::record::{Action, Record};
+
+const TITLE_CHARS_MAX: usize = 80;
+const COMMENT_CHARS_MAX: usize = 200;
+
+/// One sentence of a message.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    /// The number of the event that caused it, in the organization's stream.
+    pub(crate) number: u64,
+    pub(crate) event_id: EventId,
+    /// For [`NoticeKind::Account`], the event's ID.
+    pub(crate) approval_id: Uuid,
+    pub(crate) topic: Topic,
+    /// The event, in words.
+    pub(crate) told: String,
+    #[serde(default)]
+    pub(crate) kind: NoticeKind,
+}
+
+/// When a notice is still worth sending.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NoticeKind {
+    /// While the request waits for the person, or if it reports the decision.
+    #[default]
+    Request,
+    /// While the person may read the request.
+    Update,
+    /// Always, whichever topics the person chose.
+    Account,
+}
+
+/// A notice with the people that it is for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct News {
+    pub(crate) notice: Notice,
+    /// `user:ID` and `role:NAME`.
+    pub(crate) audience: BTreeSet<String>,
+    /// The person who caused it, and needs no message.
+    pub(crate) actor_id: AgentId,
+    /// Whether the event may have left its request, or for a person's event any request, without an approver.
+    #[serde(default)]
+    pub(crate) may_block: bool,
+}
+
+impl News {
+    /// The news of an event. `instance` is the approval after it. `None` if the event changes nothing for other people.
+    pub(crate) fn of(instance: &Instance, event: &StoredEvent) -> Option<Self> {
+        let Record { actor, seen, action, .. } =
+            parse_foreign(event.envelope.payload.text().as_bytes()).ok()?;
+        let (state, title, by) = (instance.here()?, one_line(&instance.title, TITLE_CHARS_MAX), &actor.name);
+        let has_left = instance.visit != seen.visit;
+        let has_moved = has_left && (!instance.is_draft() || instance.is_reviewed_as_draft());
+        let requester = || BTreeSet::from([of_person(instance.requester.id)]);
+        let quoted = |text: &str| format!(": \"{}\"", one_line(text, COMMENT_CHARS_MAX));
+        let asked = || format!("{by} asked you to review {title}");
+        let mut kind = NoticeKind::Request;
+        let (topic, audience, told) = match (&action, instance.outcome()) {
+            (Action::Assign { person, .. }, _) => {
+                (Topic::Asked, BTreeSet::from([of_person(*person)]), asked())
+            }
+            (Action::AssignRole { role }, _) => (Topic::Asked, BTreeSet::from([of_role(role)]), asked()),
+            (Action::Reassign { approvers, .. }, _) => {
+                let audience = approvers.iter().map(|person| of_person(person.id)).collect();
+                (Topic::Waiting, audience, format!("{by} reassigned {title} to you"))
+            }
+            (Action::Comment { text }, _) => {
+                kind = NoticeKind::Update;
+                (
+                    Topic::Waiting,
+                    &instance.awaited() | &requester(),
+                    format!("{by} commented on {title}{}", quoted(text)),
+                )
+            }
+            (Action::Transition { comment, .. }, None) if has_left && instance.is_draft() => {
+                kind = NoticeKind::Update;
+                let reason = comment.as_deref().map(quoted).unwrap_or_default();
+                (Topic::Waiting, instance.awaited(), format!("{by} asked for changes to {title}{reason}"))
+            }
+            (Action::Breach | Action::Escalate { .. }, None) => {
+                let told = format!("{title} is overdue and awaiting a decision in the state {}", state.name);
+                (Topic::Late, instance.awaited(), told)
+            }
+            (_, Some(outcome)) if has_moved => (
+                Topic::Decided,
+                requester(),
+                format!("{title}, which you requested, was {} by {by}", participle(outcome)),
+            ),
+            (_, None) if has_moved || matches!(action, Action::Reroute { .. }) => (
+                Topic::Waiting,
+                instance.awaited(),
+                format!("{title} is awaiting a decision in the state {}", state.name),
+            ),
+            _ => return None,
+        };
+        let may_block = kind == NoticeKind::Request && topic != Topic::Decided;
+        let (number, event_id) = (event.receipt.sequence_number, event.envelope.event_id);
+        let notice = Notice { number, event_id, approval_id: instance.id, topic, told, kind };
+        (may_block || !audience.is_empty()).then_some(Self {
+            notice,
+            audience,
+            actor_id: actor.id,
+            may_block,
+        })
+    }
+
+    /// The news of an event about a person: a delegation, a change of passkeys, or a change that may block requests.
+    pub(crate) fn of_person(event: &StoredEvent) -> Option<Self> {
+        let text = (event.envelope.entity_type == PERSON).then(|| event.envelope.payload.text())?;
+        let PersonRecord { actor, person, deed, details } = parse_foreign(text.as_bytes()).ok()?;
+        let (reader, told) = match &deed {
+            Deed::StoodInFor { by, until } => {
+                let from = details.from.map(|from| format!(" from {}", minute(from))).unwrap_or_default();
+                (Some(by.id), format!("You decide for {}{from} until {}", person.name, minute(*until)))
+            }
+            Deed::PasskeyEnrolled { .. } => {
+                (Some(person.id), "A passkey was added to your account".to_owned())
+            }
+            Deed::PasskeyRevoked { .. } => {
+                (Some(person.id), format!("{} revoked one of your passkeys", actor.name))
+            }
+            Deed::PasskeysReset { effective_at } => {
+                let at = minute(*effective_at);
+                (
+                    Some(person.id),
+                    format!(
+                        "{} is resetting your passkeys at {at}. Unless you asked for that, sign in and cancel it",
+                        actor.name
+                    ),
+                )
+            }
+            Deed::Changed { roles, is_active, .. }
+                if roles.is_some()
+                    || *is_active == Some(false)
+                    || details.manager.is_some()
+                    || details.department.is_some() =>
+            {
+                (None, String::new())
+            }
+            _ => return None,
+        };
+        let (number, event_id) = (event.receipt.sequence_number, event.envelope.event_id);
+        let notice = Notice {
+            number,
+            event_id,
+            approval_id: event_id.uuid(),
+            topic: Topic::Waiting,
+            told,
+            kind: NoticeKind::Account,
+        };
+        // Whoever has the password acts as the person, so the person is notified of their own changes too.
+        Some(Self {
+            notice,
+            audience: reader.map(of_person).into_iter().collect(),
+            actor_id: NODE_AGENT,
+            may_block: reader.is_none(),
+        })
+    }
+
+    /// The news, for the administrators and the requester, that this event has blocked a request.
+    pub(crate) fn blocked(&self, instance: &Instance, reason: &str) -> Self {
+        let told = format!(
+            "Nobody can approve {}: {}",
+            one_line(&instance.title, TITLE_CHARS_MAX),
+            one_line(reason, COMMENT_CHARS_MAX)
+        );
+        let notice = Notice {
+            approval_id: instance.id,
+            topic: Topic::Waiting,
+            told,
+            kind: NoticeKind::Update,
+            ..self.notice.clone()
+        };
+        let audience = BTreeSet::from([of_role(ADMIN), of_person(instance.requester.id)]);
+        Self { notice, audience, actor_id: NODE_AGENT, may_block: false }
+    }
+}
+
+fn participle(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Approved => "approved",
+        Outcome::Rejected => "rejected",
+        Outcome::Cancelled => "cancelled",
+        Outcome::Expired => "closed as expired",
+        Outcome::Undetermined => "closed",
+    }
+}

@@ -1,0 +1,75 @@
+//! The passkeys that a person has enrolled, and an administrator's reset of them. It has no I/O.
+//!
+//! A person stays enrolled after revoking every passkey, because otherwise a stolen password could revoke them and decide. Only
+//! a reset ends that, and it takes effect a day after the person is notified.
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::passkey::{Assertion, Enrolment, PasskeyProof};
+
+/// How long a person has to cancel a reset.
+pub(crate) const RESET_DELAY_MICROS: i64 = 86_400_000_000;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Passkeys {
+    /// Oldest first. Revoked ones stay, because they may have endorsed others.
+    pub(crate) enrolled: Vec<Passkey>,
+    /// When a requested reset takes effect.
+    pub(crate) resets_at: Option<Timestamp>,
+    /// When the latest reset took effect.
+    reset_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Passkey {
+    pub(crate) name: String,
+    pub(crate) enrolment: Enrolment,
+    pub(crate) created_at: Timestamp,
+    pub(crate) revoked_at: Option<Timestamp>,
+}
+
+impl Passkeys {
+    /// The state after a reset that is due.
+    pub(crate) fn at(&self, now: Timestamp) -> Self {
+        match self.resets_at.filter(|at| *at <= now) {
+            Some(at) => Self { reset_at: Some(at), ..Self::default() },
+            None => self.clone(),
+        }
+    }
+
+    pub(crate) fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn is_enrolled(&self) -> bool {
+        !self.enrolled.is_empty()
+    }
+
+    pub(crate) fn revocation_count(&self) -> usize {
+        self.enrolled.iter().filter(|passkey| passkey.revoked_at.is_some()).count()
+    }
+
+    /// Those that are not revoked.
+    pub(crate) fn active(&self) -> impl Iterator<Item = &Enrolment> {
+        self.enrolled.iter().filter(|passkey| passkey.revoked_at.is_none()).map(|passkey| &passkey.enrolment)
+    }
+
+    /// The active passkey that an assertion names.
+    pub(crate) fn signer_of(&self, assertion: &Assertion) -> Option<&Enrolment> {
+        self.active().find(|enrolment| enrolment.passkey.credential_id == assertion.credential_id)
+    }
+
+    /// An assertion with the endorsements that lead to its passkey, if that is active.
+    pub(crate) fn proof_of(&self, assertion: &Assertion) -> Option<PasskeyProof> {
+        let (mut enrolments, mut wanted) =
+            (Vec::new(), Some(&self.signer_of(assertion)?.passkey.credential_id));
+        for Passkey { enrolment, .. } in self.enrolled.iter().rev() {
+            if wanted == Some(&enrolment.passkey.credential_id) {
+                wanted = enrolment.endorsement.as_ref().map(|endorsement| &endorsement.credential_id);
+                enrolments.insert(0, enrolment.clone());
+            }
+        }
+        Some(PasskeyProof { assertion: assertion.clone(), enrolments, reset_at: self.reset_at })
+    }
+}

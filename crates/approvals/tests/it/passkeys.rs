@@ -1,0 +1,152 @@
+//! Passkeys over time: the reset, expired challenges, workflows that require them, and what proofs report.
+//!
+//! The whole-product test covers the routes, the other algorithms and restores.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::{Action, Assertion, Caller, Credential, Instance, NewPasskey, Refusal};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::at;
+use bowline_verify::Policy;
+use bowline_ves::{Hash, SecretKey};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use crate::rig::{APPROVED, Rig, definition, purchase};
+
+const DAY_SECS: i64 = 86_400;
+
+/// An Ed25519 passkey, by the byte of its seed.
+#[derive(Clone, Copy)]
+struct Device(u8);
+
+impl Device {
+    fn credential(self) -> Credential {
+        let prefix = hex::decode("302a300506032b6570032100").unwrap();
+        let der = [&prefix[..], &SecretKey::from_seed([self.0; 32]).public().to_bytes()].concat();
+        Credential {
+            credential_id: URL_SAFE_NO_PAD.encode([self.0]),
+            algorithm: -8,
+            public_key: URL_SAFE_NO_PAD.encode(der),
+        }
+    }
+
+    fn sign(self, challenge: Hash) -> Assertion {
+        let challenge = URL_SAFE_NO_PAD.encode(challenge.as_bytes());
+        let client =
+            json!({ "type": "webauthn.get", "challenge": challenge, "origin": "https://ops.example" })
+                .to_string();
+        let data = [&Sha256::digest("ops.example")[..], &[5, 0, 0, 0, 0]].concat();
+        let signature =
+            SecretKey::from_seed([self.0; 32]).sign(&[&data[..], &Sha256::digest(&client)[..]].concat());
+        Assertion {
+            credential_id: self.credential().credential_id,
+            authenticator_data: URL_SAFE_NO_PAD.encode(data),
+            client_data_json: URL_SAFE_NO_PAD.encode(client),
+            signature: URL_SAFE_NO_PAD.encode(signature.as_bytes()),
+        }
+    }
+
+    async fn enrol(self, rig: &Rig, who: &Caller) -> Result<(), &'static str> {
+        let passkey = self.credential();
+        let (challenge, expires_at) = rig.desk.enrolment_challenge(who, &passkey).unwrap();
+        let new = NewPasskey {
+            name: "Phone".to_owned(),
+            passkey,
+            expires_at,
+            assertion: self.sign(challenge),
+            endorsement: None,
+        };
+        rig.desk.enrol_passkey(who, new).await.map_err(|refusal| refusal.code())
+    }
+
+    async fn approve(
+        self,
+        rig: &Rig,
+        who: &Caller,
+        id: Uuid,
+        meanwhile: impl AsyncFnOnce(),
+    ) -> Result<Instance, Refusal> {
+        let action = Action::Transition { to_state: APPROVED, comment: None };
+        let asked = rig.desk.decision_challenge(who, (id, None), action.clone()).await?;
+        meanwhile().await;
+        rig.desk
+            .act_by_passkey(
+                who,
+                (id, None),
+                action,
+                (asked.nonce, asked.expires_at, &self.sign(asked.challenge)),
+            )
+            .await
+    }
+}
+
+pub(crate) async fn a_reset_takes_a_day_and_proofs_report_it(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (id, bob) = rig.person_with("bob", &["APPROVER"], None).await;
+    rig.person("cat", &["APPROVER"]).await;
+    let request = rig.submitted(&ann, &rig.publish().await).await.id;
+    let (old, new, admin) = (Device(1), Device(2), rig.desk.operator(rig.tenant_id));
+    old.enrol(&rig, &bob).await.unwrap();
+    let stale = rig.decide(&bob, request, APPROVED).await.unwrap_err();
+    assert_eq!(stale.status(), 403, "a request from before the enrolment does not count");
+    assert_eq!(rig.desk.reset_passkeys(&bob, id).await.unwrap_err().status(), 403);
+    assert_eq!(
+        rig.desk.revoke_passkey(&ann, id, old.credential().fingerprint()).await.unwrap_err().status(),
+        403
+    );
+    rig.desk.revoke_passkey(&admin, id, old.credential().fingerprint()).await.unwrap();
+    rig.desk.reset_passkeys(&admin, id).await.unwrap();
+    rig.desk.cancel_passkey_reset(&bob, id).await.unwrap();
+    rig.clock.set(at(DAY_SECS));
+    rig.desk.reset_passkeys(&admin, id).await.unwrap();
+
+    rig.clock.set(at(2 * DAY_SECS - 1));
+    let bob = rig.sign_in("bob").await;
+    assert_eq!(new.enrol(&rig, &bob).await, Err("PASSKEY_INVALID"), "a revocation is no reset");
+    assert_eq!(rig.decide(&bob, request, APPROVED).await.unwrap_err().code(), "PASSKEY_REQUIRED");
+    rig.clock.set(at(2 * DAY_SECS));
+    new.enrol(&rig, &bob).await.unwrap();
+    let bob = rig.sign_in("bob").await;
+    assert_eq!(old.approve(&rig, &bob, request, async || {}).await.unwrap_err().code(), "PASSKEY_INVALID");
+    new.approve(&rig, &bob, request, async || {}).await.unwrap();
+
+    let proof = serde_json::to_string(&rig.desk.prove(&admin, request, true).await.unwrap()).unwrap();
+    assert!(proof.contains("bowline-approval-proof/3"));
+    let report = verify(&proof, &Trusted::default()).unwrap().report(&Policy::default()).unwrap();
+    assert!(matches!(&report.warnings[..], [only] if only.contains("administrator's reset")), "{report:?}");
+}
+
+pub(crate) async fn a_workflow_requires_a_passkey_for_the_current_content(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (ann, cat) = (rig.person("ann", &["REQUESTER"]).await, rig.person("cat", &["APPROVER"]).await);
+    let (deputy_id, deputy) = rig.person_with("deputy", &[], None).await;
+    rig.person("bob", &["APPROVER", "SENIOR"]).await;
+    let mut template = purchase();
+    template["requirePasskey"] = json!(true);
+    let workflow =
+        rig.desk.publish(&rig.desk.operator(rig.tenant_id), None, definition(template)).await.unwrap();
+    let request = rig.submitted(&ann, &workflow).await;
+    assert_eq!(request.progress().unwrap(), "0 of 2 approvals, waiting for Approver");
+    let (id, device) = (request.id, Device(3));
+    rig.desk.delegate(&cat, Some((deputy_id, at(DAY_SECS)))).await.unwrap();
+    for who in [&cat, &rig.sign_in("deputy").await] {
+        assert_eq!(rig.decide(who, id, APPROVED).await.unwrap_err().code(), "PASSKEY_REQUIRED");
+    }
+    assert_eq!(device.approve(&rig, &cat, id, async || {}).await.unwrap_err().code(), "NO_PASSKEY");
+
+    device.enrol(&rig, &deputy).await.unwrap();
+    let deputy = rig.sign_in("deputy").await;
+    let comment =
+        async || drop(rig.desk.act(&ann, id, Action::Comment { text: "wait".to_owned() }).await.unwrap());
+    assert_eq!(device.approve(&rig, &deputy, id, comment).await.unwrap_err().code(), "PASSKEY_INVALID");
+    let wait = async || rig.clock.set(at(600));
+    assert_eq!(device.approve(&rig, &deputy, id, wait).await.unwrap_err().code(), "CHALLENGE_EXPIRED");
+    let voted = device.approve(&rig, &deputy, id, async || {}).await.unwrap();
+    assert_eq!(voted.progress().unwrap(), "1 of 2 approvals, waiting for Approver");
+}

@@ -1,0 +1,86 @@
+//! `bowline approvals import-people`: sends a CSV file to the node until all of it is applied.
+//!
+//! The node reads and validates the file. Its first response lists all changes, and later ones only those that were left.
+
+use std::path::{Path, PathBuf};
+
+use bowline_approvals::responses::PeopleImport;
+use bowline_client::{ApiError, Call};
+use clap::Args;
+use serde_json::json;
+
+use crate::approvals::{API, Listener, data_of};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The first row has the headings: login, name, email, roles, department, manager and active. Only login or \
+                        email is required. A missing column changes nothing, and an empty cell clears the value."
+)]
+pub(in crate::approvals) struct Options {
+    /// The CSV file
+    file: PathBuf,
+    /// Validate the file and show what would change
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(
+    context: &Context,
+    listener: &Listener,
+    Options { file, dry_run }: Options,
+) -> Outcome {
+    context.refuse_curl()?;
+    let call =
+        Call::post_bytes(&[API.as_slice(), &["users", "import"]].concat(), read(&file)?.into_bytes().into());
+    let call = listener.of(call.query("dryRun", dry_run.then_some(true)));
+    let mut report: PeopleImport =
+        data_of(&listener.client(context)?.text(&call).await.inspect_err(list_problems)?)?;
+    while report.remaining > 0 {
+        output::talk(&format!("{} changes remain", report.remaining));
+        let next = listener.fetch::<PeopleImport>(context, &call).await;
+        report.remaining =
+            next.map_err(|failure| failure.next("run the command again to continue the import"))?.remaining;
+    }
+    if context.is_json() {
+        output::line(&json!({ "success": true, "data": report }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    let would = if dry_run { "would be " } else { "" };
+    for (change, logins) in [("created", &report.created), ("updated", &report.updated)] {
+        logins.iter().try_for_each(|login| {
+            output::line(&format!("{}: {would}{change}", output::shown(login, usize::MAX)))
+        })?;
+    }
+    output::line(&format!(
+        "{} {would}created, {} {would}updated, {} unchanged",
+        report.created.len(),
+        report.updated.len(),
+        report.unchanged
+    ))?;
+    if !report.ignored_columns.is_empty() {
+        output::talk(&format!(
+            "ignored columns: {}",
+            output::shown(&report.ignored_columns.join(", "), usize::MAX)
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+/// The error names only the first invalid cell.
+fn list_problems(error: &ApiError) {
+    let ApiError::Refused { details: Some(details), .. } = error else { return };
+    for problem in details.as_array().into_iter().flatten().skip(1) {
+        let [path, message] = ["path", "message"].map(|name| problem[name].as_str().unwrap_or_default());
+        output::talk(&output::shown(&format!("{path}: {message}"), usize::MAX));
+    }
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    bowline_files::read_text(file).map_err(|error| {
+        Failure::usage(format!("cannot read {}: {error}", file.display()))
+            .next("in a spreadsheet, save the file as \"CSV UTF-8\"")
+    })
+}
