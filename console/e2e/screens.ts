@@ -18,6 +18,8 @@ function screensOf(site: Site): Record<string, [string, string]> {
   return {
     home: ["", "3 deliveries failed"],
     find: ["text=Tell", DEFUSED],
+    stories: ["status=needs_attention", DEFUSED],
+    story: [`id=${site.deliveryId}`, `order.paid ${DEFUSED} for order`],
     streams: ["", "25 events"],
     events: [`${ofStream}&open=${site.eventId}`, DEFUSED],
     event: [`id=${site.largeEventId}`, "The first 64,000 of 1,0"],
@@ -26,6 +28,8 @@ function screensOf(site: Site): Record<string, [string, string]> {
     letters: ["", DEFUSED],
     letter: [`id=${site.letterId}`, DEFUSED],
     consumers: [tenant, DEFUSED],
+    sources: [tenant, "payments"],
+    source: [`${tenant}&name=payments`, "Stripe"],
     keys: [tenant, "active"],
     schemas: [tenant, DEFUSED],
     schema: [`id=${site.schemaId}`, DEFUSED],
@@ -75,7 +79,7 @@ function screensOf(site: Site): Record<string, [string, string]> {
   };
 }
 
-function faultsOfPage(): string[] {
+export function faultsOfPage(): string[] {
   // biome-ignore lint/performance/useDomNodeTextContent: only the text that is drawn counts
   const shown = document.body.innerText;
   const prose = [...document.querySelectorAll("pre, .events code")].reduce(

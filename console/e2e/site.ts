@@ -25,13 +25,13 @@ export async function startNode(settings: (folder: string) => object = () => ({}
   const stream = { tenant_id: randomUUID(), store_id: randomUUID() };
   const [client, author] = [new Client(node.url, { apiKey: ADMIN_KEY }), Agent.create()];
   await client.register(author, stream.tenant_id);
-  /** A GET, or with a body a POST; as the administrator, or with a person's token. */
+  /** A GET, or with a body a POST or `method`; as the administrator, or with a person's token. */
   // biome-ignore lint/suspicious/noExplicitAny: tests read single members of many answers
-  const ask = async (path: string, body?: unknown, token?: string): Promise<any> => {
+  const ask = async (path: string, body?: unknown, token?: string, method = "POST"): Promise<any> => {
     const credential: Record<string, string> = token
       ? { authorization: `Bearer ${token}` }
       : { "x-api-key": ADMIN_KEY, "x-organization-id": stream.tenant_id };
-    const sent = body === undefined ? {} : { method: "POST", body: typeof body === "string" ? body : JSON.stringify(body) };
+    const sent = body === undefined ? {} : { method, body: typeof body === "string" ? body : JSON.stringify(body) };
     const answer = await fetch(`${node.url}/${path}`, {
       ...sent,
       headers: { "content-type": "application/json", ...credential },
@@ -148,6 +148,7 @@ async function fillLine({ ask, append, sign, client, stream }: Node, named: Name
     event_types: ["invoice.*"],
     config: { url: `${receiver}/accounting` },
   });
+  await ask("api/v1/inbound-sources/payments", { format: "stripe", secret: "whsec_of_the_payment_provider" }, undefined, "PUT");
   await ask("api/v1/consumers", { name: "billing", ...stream, event_type: paid });
   await until("the triggers are loaded", async () => (await ask("status")).deliveries.loaded >= 2);
   const orders = Array.from({ length: 24 }, (_, n) => ({
@@ -181,7 +182,7 @@ async function fillLine({ ask, append, sign, client, stream }: Node, named: Name
   };
 }
 
-async function fillAgents({ ask }: Node, named: Named) {
+export async function fillAgents({ ask }: Node, named: Named) {
   const deploy = async (name: string, module: string, manifest = {}) => {
     const { deployment_id } = await ask("api/v1/agents", {
       name,
@@ -248,7 +249,7 @@ export function purchase(name: string, needsWallet = false) {
   };
 }
 
-async function fillChain({ ask, url, folder }: Node) {
+export async function fillChain({ ask, url, folder }: Node) {
   const env = { BOWLINE_URL: url, BOWLINE_API_KEY: ADMIN_KEY, BOWLINE_DATA: join(folder, "wallet") };
   const chain = (line: string) => promisify(execFile)(program("BINARY"), ["chain", ...line.split(" ")], { env, cwd: folder });
   writeFileSync(join(folder, "counter.wasm"), repositoryFile("crates/chain/contracts/counter.wasm"));

@@ -27,8 +27,11 @@ import { event } from "../pages/line/event";
 import { events } from "../pages/line/events";
 import { letter, letters } from "../pages/line/letters";
 import { keys, schema, schemas } from "../pages/line/registry";
+import { source, sources } from "../pages/line/sources";
 import { streams } from "../pages/line/streams";
 import { accept, asPerson } from "../pages/signIn";
+import { stories } from "../pages/stories/stories";
+import { story } from "../pages/stories/story";
 import { backups } from "../pages/system/backups";
 import { audit, configuration, settings } from "../pages/system/settings";
 import { deliveries, delivery } from "../pages/triggers/deliveries";
@@ -46,12 +49,14 @@ export interface Entry {
 
 export const SECTIONS: { text: string; entries: Entry[] }[] = [
   { text: "Home", entries: [{ text: "Home", key: "h", pages: { home, find } }] },
+  { text: "Stories", entries: [{ text: "Stories", key: "r", pages: { stories, story } }] },
   {
     text: "Events",
     entries: [
       { text: "Streams", key: "l", pages: { streams, events, event, commitments, anchor } },
       { text: "Dead letters", key: "d", pages: { letters, letter } },
       { text: "Consumers", key: "o", pages: { consumers } },
+      { text: "Inbound sources", key: "i", pages: { sources, source } },
       { text: "Keys", key: "k", pages: { keys } },
       { text: "Schemas", key: "s", pages: { schemas, schema } },
     ],

@@ -1,4 +1,4 @@
-// The home page: whether the node is well, what is wrong with its remedy, rates of the last hour, recent failures, and this process.
+// The home page: what needs attention and how to fix it, then the last hour's metrics, recent failures and this process.
 
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
@@ -13,11 +13,14 @@ import { Plot } from "../ui/Plot";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, Sentence, State, Time } from "../ui/values";
 import { AverageTime, statesTold } from "./agents/figures";
 import { withGaps } from "./history";
+import { FailedStories, loadStories, type StoryPage } from "./stories/stories";
 import { DeliveryTable } from "./triggers/deliveries";
 
 /** The samples of an hour. */
 const SAMPLES_MAX = 360;
 const FAILURES_SHOWN = 5;
+/** The node computes the list of stories on request, so it is polled less often than the rest. */
+const STORIES_EVERY_MS = 30_000;
 /** Agents that are compared: one answer of the API. */
 const AGENTS_MAX = 100;
 /** The page that shows the subject of a check, with the text of the link to it. */
@@ -44,7 +47,12 @@ type Home = Awaited<ReturnType<typeof look>>;
 /** All answers that the page is made of. An answer that this key may not see is left out, and not asked for again. */
 async function look(visit: Visit, former?: unknown) {
   const before = former as
-    | { refused: Set<string>; status: { subsystems: string[] }; history?: Schema["NodeHistory"] }
+    | {
+        refused: Set<string>;
+        status: { subsystems: string[] };
+        history?: Schema["NodeHistory"];
+        stories?: { list: StoryPage; loadedAt: number };
+      }
     | undefined;
   const refused = before?.refused ?? new Set<string>();
   const mayAsk = async <T,>(name: string, request: () => Promise<T>) => {
@@ -57,7 +65,7 @@ async function look(visit: Visit, former?: unknown) {
     }
   };
   const kept = before?.history?.samples ?? [];
-  const [ready, status, detailed, judged, letters, queue, failures, fresh, agents] = await Promise.all([
+  const [ready, status, detailed, judged, letters, queue, failures, fresh, agents, stories] = await Promise.all([
     get("/ready", {}, { ...visit, allowed: [503] }),
     get("/status", {}, visit),
     mayAsk("detailed", () => get("/health/detailed", {}, visit)),
@@ -70,6 +78,12 @@ async function look(visit: Visit, former?: unknown) {
     before?.status.subsystems.includes("agents")
       ? mayAsk("agents", () => get("agents", { limit: AGENTS_MAX }, visit))
       : undefined,
+    before && Date.now() - (before.stories?.loadedAt ?? 0) >= STORIES_EVERY_MS
+      ? mayAsk("stories", async () => ({
+          list: await loadStories({ status: "needs_attention" }, FAILURES_SHOWN, visit),
+          loadedAt: Date.now(),
+        }))
+      : before?.stories,
   ]);
   const history = fresh ? { ...fresh, samples: [...kept, ...fresh.samples].slice(-SAMPLES_MAX) } : before?.history;
   return {
@@ -84,6 +98,7 @@ async function look(visit: Visit, former?: unknown) {
     failures: failures?.data,
     history,
     agents,
+    stories,
   };
 }
 
@@ -92,22 +107,15 @@ export const home = page({
   everySecs: 5,
   load: look,
   View({ data }) {
-    const { ready, status, detailed, failures, agents } = data;
+    const { ready, stories, failures, agents } = data;
     useEffect(() => void reload(), []);
     return (
       <>
         <Heading text="The node is">
           <State is={ready.status === "ready" ? "ready" : "not_ready"} />
         </Heading>
-        <Facts
-          of={{
-            Version: status.version,
-            Uptime: duration(status.uptime_secs),
-            Store: `${ready.engine}, ${ready.database}, ${ready.response_time_ms} ms`,
-            Streams: detailed?.streams && `${count(detailed.streams.count)} with ${count(detailed.streams.events)} events`,
-          }}
-        />
         <h2>Needs attention</h2>
+        {stories && <FailedStories list={stories.list} />}
         <Findings {...data} />
         <h2>Metrics for the last hour</h2>
         <Rates history={data.history} />
@@ -219,7 +227,7 @@ function Findings(home: Home) {
   };
   return (
     <>
-      {found.length === 0 && checks && <Empty>No problems found.</Empty>}
+      {found.length === 0 && checks && !home.stories?.list.data.length && <Empty>No problems found.</Empty>}
       {!checks && !home.isChecking && (
         <Empty>The health checks could not be loaded. They require an admin key for all tenants.</Empty>
       )}
@@ -328,7 +336,7 @@ function Agents({ data: all, next }: Schema["AgentPage"]) {
   );
 }
 
-function Process({ status, detailed }: Home) {
+function Process({ ready, status, detailed }: Home) {
   const { disk, process, queue, connections, sequencer, streams } = detailed ?? {};
   const behind = streams?.most_behind ?? [];
   const lag = ({ tenant_id, store_id, uncommitted }: Schema["StreamLag"]) => (
@@ -340,6 +348,10 @@ function Process({ status, detailed }: Home) {
     <>
       <Facts
         of={{
+          Version: status.version,
+          Uptime: duration(status.uptime_secs),
+          Store: `${ready.engine}, ${ready.database}, ${ready.response_time_ms} ms`,
+          Streams: detailed?.streams && `${count(detailed.streams.count)} with ${count(detailed.streams.events)} events`,
           Roles: status.roles.join(", "),
           Clock: detailed && <Time at={detailed.timestamp} />,
           Disk: disk && `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} free`,

@@ -1,72 +1,50 @@
-// An event's causes and effects as a linked timeline, and the download of their proof.
+// A story's status as a badge, and the link from any step to its story.
 
-import { type Options, send } from "../api/client";
-import { base } from "../api/connection";
+import { session } from "../api/client";
 import { unless } from "../api/error";
-import { PUBLIC_TENANT, streamOf } from "../api/streams";
+import { getBranch, isJournalEvent, type Step } from "../api/stories";
 import type { Schema } from "../api/types";
-import { save } from "./browser";
-import { Action } from "./forms";
 import { Loaded } from "./Loaded";
-import { Link, Sentence, State, Time } from "./values";
+import { Link } from "./values";
 
-type StoryStep = Schema["StoryStep"];
-type StoryResponse = Schema["Story"];
+export type Tone = "good" | "bad" | "pending" | "neutral";
 
-/** An event without causes, effects or deliveries shows nothing. */
-export function Story({ id, tenant }: { id: string; tenant: string }) {
-  const url = (suffix = "") => new URL(`api/v1/stories/${encodeURIComponent(id)}${suffix}`, base());
-  const headers = tenant === PUBLIC_TENANT ? undefined : { "x-organization-id": tenant };
-  const load = async (options: Options): Promise<StoryResponse | undefined> =>
-    (await unless([400, 403, 404], send("get", url(), undefined, { ...options, headers })))?.json();
-  const download = async () => save(await (await send("post", url("/bundle"), {}, { headers })).blob(), `${id}.proof.json`);
+export const STATUSES: Record<Schema["StoryStatus"], [text: string, tone: Tone]> = {
+  needs_attention: ["Needs attention", "bad"],
+  running: ["Running", "pending"],
+  awaiting_approval: ["Awaiting approval", "pending"],
+  cancelled: ["Cancelled", "neutral"],
+  idle: ["Idle", "neutral"],
+};
+
+/** A contract call that failed on the chain leaves its story idle once no dead letter remains for it. */
+export function StoryStatus({ status = "idle", steps = [] }: { status?: Schema["StoryStatus"]; steps?: Step[] }) {
+  const hasFailed = status === "idle" && steps.some((step) => isJournalEvent(step, "contract.failed"));
+  const [text, tone] = hasFailed ? ["Contract call failed", "bad"] : (STATUSES[status] ?? [status, "neutral"]);
+  return <span class={`badge ${tone}`}>{text}</span>;
+}
+
+interface StoryLinkProps {
+  /** The ID of an event, call, delivery, approval request, message or conversation, or a transaction hash. */
+  id: string;
+  tenant?: string;
+}
+
+/** Renders nothing if the ID belongs to no story, or if the credential may not read stories. */
+export function StoryLink({ id, tenant }: StoryLinkProps) {
+  if (!session.isOpen) return null;
   return (
-    <Loaded key={id} load={load}>
-      {(story, reload) =>
-        story?.steps.some((step) => step.cause || step.deliveries.length > 0) && (
-          <>
-            <h2>Story</h2>
-            <ol class="steps">
-              {story.steps.map((step) => (
-                <StoryItem key={step.event_id} step={step} story={story} />
-              ))}
-            </ol>
-            {!story.is_complete && <p class="quiet">This is only part of the story.</p>}
-            <div class="actions">
-              <Action text="Download bundle" run={download} />
-              <Action text="Refresh story" run={reload} />
-              <Link to="check">Verify a bundle</Link>
-            </div>
-          </>
+    <Loaded key={id} load={(options) => unless([400, 401, 403, 404], getBranch(id, tenant, options))}>
+      {(story) =>
+        story && (
+          <span class="story-link">
+            <Link to="story" with={{ id, tenant_id: story.tenant_id }}>
+              View story
+            </Link>{" "}
+            <StoryStatus status={story.status} steps={story.steps} />
+          </span>
         )
       }
     </Loaded>
-  );
-}
-
-function StoryItem({ step, story: { steps, subject } }: { step: StoryStep; story: StoryResponse }) {
-  const link = (to: StoryStep) => (
-    <Link to="event" with={{ id: to.event_id, ...streamOf(to) }}>
-      {`${steps.indexOf(to) + 1}. ${to.event_type}`}
-    </Link>
-  );
-  const cause = steps.find(({ event_id }) => event_id === step.cause);
-  const isSubject = step.event_id === subject;
-  return (
-    <li class={step.deliveries.some(({ state }) => state === "dead") ? "wrong" : "done"} aria-current={isSubject && "step"}>
-      <strong>{link(step)}</strong> <Time at={step.at} /> {isSubject && "(this event)"}
-      <p>
-        <Sentence text={step.summary} />
-      </p>
-      {cause && <p class="detail">Caused by {link(cause)}</p>}
-      {step.deliveries.map(({ id, action_type, state, error }) => (
-        <p key={id} class="detail">
-          <Link to="delivery" with={{ id }}>
-            Action {action_type}
-          </Link>{" "}
-          <State is={state === "dead" ? "failed" : state} /> <Sentence text={error} />
-        </p>
-      ))}
-    </li>
   );
 }

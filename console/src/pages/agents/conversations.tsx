@@ -7,6 +7,7 @@ import { Graph } from "../../ui/drawings";
 import { count, shell, some } from "../../ui/format";
 import { Filters, Select } from "../../ui/forms";
 import { Commas, Facts, Table } from "../../ui/lists";
+import { StoryLink } from "../../ui/Story";
 import { CommandLine, Empty, Heading, Link, Sentence, State, Time } from "../../ui/values";
 import { Exchange, HopTable, keyOfHop, Party } from "./hops";
 
@@ -107,6 +108,10 @@ export const message = page({
             }}
           />
         )}
+        <div class="actions">
+          {/* A conversation that an action started carries its cause in its ID, so it also identifies the story of each reply. */}
+          <StoryLink id={own?.conversation_id.startsWith("c.") ? own.conversation_id : (id ?? "")} />
+        </div>
         <p class="quiet">The message with its causes and effects.</p>
         <Exchange hops={data.data} />
         <CommandLine command={shell`bowline message trace ${id}`} url={address("messages/{message_id}", { message_id: id })} />

@@ -13,6 +13,7 @@ import { CheckHere, useCheck } from "../../ui/Check";
 import { count, shell, some } from "../../ui/format";
 import { Checkbox, Field, Form, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
+import { StoryLink } from "../../ui/Story";
 import { Timeline } from "../../ui/Timeline";
 import { CommandLine, Heading, Id, Json, Link, Sentence, State } from "../../ui/values";
 import { checkFiles, type Progress } from "../../verify/evidence";
@@ -67,6 +68,9 @@ export const ledgerTransaction = page({
           Hash: <Id of={id} length={14} />,
         }}
       />
+      <div class="actions">
+        <StoryLink id={id} />
+      </div>
       <h2>Timeline</h2>
       <Timeline chapters={life.chapters} />
       {receipt && <ReceiptParts {...receipt} />}

@@ -190,7 +190,10 @@ function Logs(events: ChainEvents) {
               <Link to="event" with={{ id: one.id }}>
                 Event {one.sequence_number}
               </Link>{" "}
-              of {member(one, "registry")}
+              of {member(one, "registry")} ·{" "}
+              <Link to="story" with={{ id: one.id }}>
+                View story
+              </Link>
             </p>
             <Json value={one} name={`event ${one.sequence_number}`} />
           </div>

@@ -13,7 +13,7 @@ import { CheckHere } from "../../ui/Check";
 import { shell } from "../../ui/format";
 import { Action } from "../../ui/forms";
 import { Facts } from "../../ui/lists";
-import { Story } from "../../ui/Story";
+import { StoryLink } from "../../ui/Story";
 import { Timeline } from "../../ui/Timeline";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Time } from "../../ui/values";
 import { checkFiles, type Progress } from "../../verify/evidence";
@@ -45,6 +45,7 @@ export const event = page({
         <Heading text={stored ? `Event ${stored.sequence_number}` : "Rejected event"} />
         {stored ? (
           <div class="actions">
+            <StoryLink id={event_id} tenant={stored.tenant_id} />
             <Link to="events" with={{ ...stream, before: stored.sequence_number + 5 }}>
               Surrounding events
             </Link>
@@ -70,7 +71,6 @@ export const event = page({
           <div>
             <h2>Timeline</h2>
             <Timeline chapters={life.chapters} />
-            {stored && <Story id={event_id} tenant={stored.tenant_id} />}
           </div>
         </div>
         <CommandLine

@@ -10,6 +10,7 @@ import { save } from "../../ui/browser";
 import { count, momentOf, shell, some } from "../../ui/format";
 import { Action, DIGITS, Field, Filters, type Tell } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
+import { StoryLink } from "../../ui/Story";
 import { CommandLine, Heading, Id, Link } from "../../ui/values";
 import { csvOf } from "./csv";
 import { EventList } from "./EventList";
@@ -119,6 +120,7 @@ function Drawer({ id, stream, onClose }: { id: string; stream: Stream; onClose: 
         <Link to="event" with={{ ...stream, id }}>
           Details and timeline
         </Link>
+        <StoryLink id={id} tenant={stream.tenant_id} />
       </div>
       <Loaded load={(options) => loadEvent({ ...stream, id }, options)}>{(data) => <EventContent {...data} />}</Loaded>
     </section>

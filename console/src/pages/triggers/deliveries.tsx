@@ -9,6 +9,7 @@ import { rangeOf, type TimeRange } from "../../frame/place";
 import { count, millis, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Filters, Select, type Tell } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
+import { StoryLink } from "../../ui/Story";
 import { BreakerHealth, CommandLine, Empty, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { faultOf, hasFault, outcomeOf, senderOf, useDetails } from "./faults";
 
@@ -273,6 +274,9 @@ export const delivery = page({
           Organization: <Id of={found.organization_id} />,
         }}
       />
+      <div class="actions">
+        <StoryLink key={found.state} id={found.id} tenant={found.organization_id} />
+      </div>
       <Redeliver found={found} signal={signal} />
       <div class="columns">
         <div>

@@ -18,9 +18,12 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
     let mut browser = Browser::start(&site);
     browser.screen(WIDTH).await;
     browser.sign_in(&node, key.trim()).await;
-    browser.open(&format!("#/event?id={}", shown["approved"]["subject"].as_str().unwrap()), "Event 2").await;
+    let subject = shown["approved"]["subject"].as_str().unwrap();
+    browser.open(&format!("#/event?id={subject}"), "Event 2").await;
+    browser.until_told("View story").await;
+    browser.open(&format!("#/story?id={subject}"), "order.created for").await;
     browser.until_told("Caused by 1. order.created").await;
-    browser.until_told("Download bundle").await;
+    browser.until_told("Download proof").await;
 
     browser.open("#/check", "Verify files").await;
     browser.write("keys", shown["sequencer_key"].as_str().unwrap()).await;
