@@ -1,4 +1,4 @@
-// Receivers of webhooks: how each is doing, its last attempts, a test, and sending the messages of a time range once more.
+// Webhook receivers: the list, and one endpoint with its health, recent attempts, test, replay and settings.
 
 import { address, get, post } from "../../api/client";
 import type { Schema } from "../../api/types";
@@ -7,6 +7,8 @@ import { count, millis, momentOf, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Form, Select, type Tell, type Values } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
 import { CommandLine, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
+import { loadAccess, loadOrganizations } from "../access";
+import { DeleteEndpoint, EditEndpoint, NewEndpoint, RotateEndpointSecret } from "./EndpointForms";
 
 const PAGE = 20;
 type Endpoint = Schema["WebhookEndpoint"];
@@ -18,14 +20,21 @@ const typesOf = ({ event_types }: Endpoint) => event_types.join(", ") || "from t
 
 export const endpoints = page({
   title: "Endpoints",
-  load: (visit) => get("endpoints", { cursor: visit.parameters.cursor, limit: PAGE }, visit),
-  View: ({ data, parameters }) => (
+  async load(visit) {
+    const [data, access] = await Promise.all([
+      get("endpoints", { cursor: visit.parameters.cursor, limit: PAGE }, visit),
+      loadAccess(visit),
+    ]);
+    return { data, access, organizations: access.mayWrite ? await loadOrganizations(access, visit) : undefined };
+  },
+  View: ({ data: { data, access, organizations }, parameters }) => (
     <>
       <Heading text="Endpoints" />
+      {access.mayWrite && <NewEndpoint organizations={organizations} />}
       <Table
         caption="Endpoints, oldest first"
         rows={data.data}
-        empty="No endpoints. Create one with `bowline endpoints create`."
+        empty="No endpoints yet."
         columns={{
           Name: (one) => (
             <Link to="endpoint" with={{ id: one.id }}>
@@ -48,13 +57,14 @@ export const endpoint = page({
   title: "Endpoint",
   async load(visit) {
     const { id } = visit.parameters;
-    const [found, attempts] = await Promise.all([
+    const [found, attempts, { mayWrite }] = await Promise.all([
       get("endpoints/{id}", { id }, visit),
       get("endpoints/{id}/attempts", { id, limit: PAGE }, visit),
+      loadAccess(visit),
     ]);
-    return { found: found.data, attempts: attempts.data };
+    return { found: found.data, attempts: attempts.data, mayWrite };
   },
-  View({ data: { found, attempts } }) {
+  View({ data: { found, attempts, mayWrite } }) {
     const { id, health, outage } = found;
     const cause =
       outage?.reason === "gone" ? (
@@ -83,7 +93,13 @@ export const endpoint = page({
             Organization: <Id of={found.organization_id} />,
           }}
         />
-        <Action text="Send test event" run={() => test(id)} />
+        {mayWrite && (
+          <div class="actions">
+            <EditEndpoint endpoint={found} />
+            <DeleteEndpoint endpoint={found} />
+          </div>
+        )}
+        {mayWrite && <Action text="Send test event" run={() => test(id)} />}
         <h2>Recent attempts</h2>
         <Table
           caption="Attempts, newest first"
@@ -107,19 +123,25 @@ export const endpoint = page({
             All deliveries
           </Link>
         </p>
-        <h2>Replay messages</h2>
-        <Form actions={{ "Replay…": (values, tell) => replay(found, values, tell) }}>
-          <Select
-            label="Messages"
-            name="state"
-            options={[
-              ["dead", "failed permanently"],
-              ["succeeded", "succeeded"],
-            ]}
-            value="dead"
-          />
-          <Field label="Created since" name="since" type="datetime-local" required />
-        </Form>
+        {mayWrite && (
+          <>
+            <h2>Replay messages</h2>
+            <Form actions={{ "Replay…": (values, tell) => replay(found, values, tell) }}>
+              <Select
+                label="Messages"
+                name="state"
+                options={[
+                  ["dead", "failed permanently"],
+                  ["succeeded", "succeeded"],
+                ]}
+                value="dead"
+              />
+              <Field label="Created since" name="since" type="datetime-local" required />
+            </Form>
+            <h2>Signing secret</h2>
+            <RotateEndpointSecret endpoint={found} />
+          </>
+        )}
         <h2>Settings</h2>
         <Json value={found.config} name="settings" />
         <CommandLine command={shell`bowline endpoints show ${id}`} url={address("endpoints/{id}", { id })} />
