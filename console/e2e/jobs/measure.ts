@@ -1,8 +1,10 @@
-// Measures the console on loopback: its first view, its frames under 1,000 events a second, scrolling through 100,000 rows, and memory.
+// Measures the console on loopback: its first view, its frames under 1,000 events a second, scrolling through 100,000 rows, memory,
+// and the story list at two sizes.
 
 import type { Page } from "playwright-core";
 import { memoryOf, newest, open, openBrowser, signIn, told } from "../browser";
 import { startNode } from "../site";
+import measureStories from "./stories";
 
 const [EVENTS, RATE, SECS, LOADS] = [100_000, 1_000, 5, 5];
 
@@ -72,4 +74,5 @@ export default async function (): Promise<void> {
     await close();
     node.stop();
   }
+  await measureStories();
 }
