@@ -1,8 +1,9 @@
-// Takes the pictures of `docs/guides/console.md`, at 1440 and at 380 pixels.
+// Takes the pictures of the README and the guides, at 1440 and at 380 pixels.
 
 import { writeFileSync } from "node:fs";
 import { button, open, openBrowser, signIn, told } from "../browser";
 import { until } from "../neighbours";
+import { setUpRefunds } from "../refunds";
 import { startSite } from "../site";
 
 export default async function (): Promise<void> {
@@ -35,6 +36,19 @@ export default async function (): Promise<void> {
     await take("home-phone", "home");
     await take("events-phone", `events?${site.ofStream}`, () => told(page, /^live$/));
     await take("delivery-phone", `delivery?id=${site.deliveryId}`);
+    // Last, so that its events appear in no other picture.
+    await page.setViewportSize({ width: 1440, height: 900 });
+    const refunds = await setUpRefunds(site);
+    try {
+      const { id } = await refunds.start("o-17", 140, "awaiting_approval");
+      await take("story", `story?id=${id}`, async () => {
+        await refunds.approve(id);
+        await told(page, "8. delivery.succeeded");
+        await told(page, /^Idle$/);
+      });
+    } finally {
+      refunds.stop();
+    }
   } finally {
     await close();
     site.stop();
