@@ -3,6 +3,7 @@
 // Both are measured alternately in one run, so that the ratio does not depend on the machine's load. `BOWLINE_STORIES` sets the
 // larger number.
 
+import type { Draft } from "bowline-ves";
 import type { Page } from "playwright-core";
 import { openBrowser, signIn } from "../browser";
 import { until } from "../neighbours";
@@ -32,7 +33,9 @@ async function fill(node: Node, stories: number): Promise<void> {
   await until("the trigger is loaded", async () => (await node.ask("status")).deliveries.loaded > 0);
   for (let done = 0; done < stories; done += BATCH_EVENTS) {
     const length = Math.min(BATCH_EVENTS, stories - done);
-    const ids = await node.append(Array.from({ length }, (_, n) => ({ payload: n % FAILURE_EVERY ? { n: `n-${n}` } : {} })));
+    const ids = await node.append(
+      Array.from({ length }, (_, n): Partial<Draft> => ({ payload: n % FAILURE_EVERY ? { n: `n-${n}` } : {} })),
+    );
     await until("the batch is matched", async () => (await node.ask(`api/v1/deliveries?event_id=${ids.at(-1)}`)).data[0]);
     await drain(node, QUEUED_MAX);
   }
