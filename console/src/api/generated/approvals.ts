@@ -181,6 +181,26 @@ export interface paths {
     post: operations["finish_openid_sign_in"];
     delete?: never;
   };
+  "/api/v1/auth/passkey": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["sign_in_with_passkey"];
+    delete?: never;
+  };
+  "/api/v1/auth/passkey/challenge": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["begin_passkey_sign_in"];
+    delete?: never;
+  };
   "/api/v1/auth/password": {
     parameters: {
       query?: never;
@@ -381,6 +401,16 @@ export interface paths {
     post: operations["add_person"];
     delete?: never;
   };
+  "/api/v1/users/import": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["import_people"];
+    delete?: never;
+  };
   "/api/v1/users/me": {
     parameters: {
       query?: never;
@@ -400,6 +430,26 @@ export interface paths {
     put: operations["set_delegate"];
     post?: never;
     delete: operations["end_delegation"];
+  };
+  "/api/v1/users/me/passkeys": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["enrol_passkey"];
+    delete?: never;
+  };
+  "/api/v1/users/me/passkeys/challenge": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["begin_passkey_enrolment"];
+    delete?: never;
   };
   "/api/v1/users/{id}": {
     parameters: {
@@ -431,6 +481,36 @@ export interface paths {
     put?: never;
     post: operations["invite_person"];
     delete?: never;
+  };
+  "/api/v1/users/{id}/passkey-reset": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["reset_passkeys"];
+    delete: operations["cancel_passkey_reset"];
+  };
+  "/api/v1/users/{id}/passkeys": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_passkeys"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/users/{id}/passkeys/{fingerprint}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post?: never;
+    delete: operations["revoke_passkey"];
   };
   "/api/v1/workflow-instances": {
     parameters: {
@@ -642,6 +722,16 @@ export interface paths {
     post: operations["take_transition"];
     delete?: never;
   };
+  "/api/v1/workflow-instances/{id}/transition/challenge": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["begin_passkey_decision"];
+    delete?: never;
+  };
   "/api/v1/workflow-instances/{id}/transition/submit": {
     parameters: {
       query?: never;
@@ -711,6 +801,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["check_workflow"];
+    delete?: never;
+  };
+  "/api/v1/workflows/check-publication": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_workflow_publication"];
     delete?: never;
   };
   "/api/v1/workflows/stats": {
@@ -800,6 +900,7 @@ export interface components {
     AllowedTransition: {
       intent: components["schemas"]["TransitionIntent"];
       name: string;
+      needsPasskey: boolean;
       needsWallet: boolean;
       outcome?: components["schemas"]["ApprovalOutcome"] | null;
       quorum: number;
@@ -814,6 +915,7 @@ export interface components {
       tx_hash?: string | null;
     };
     Approval: {
+      amount?: string | null;
       assignedRoles: string[];
       assignees: components["schemas"]["NamedPerson"][];
       availableTransitions: components["schemas"]["AllowedTransition"][];
@@ -831,6 +933,7 @@ export interface components {
       id: string;
       isLate: boolean;
       permissions: components["schemas"]["ApprovalPermissions"];
+      progress?: string | null;
       proofHash?: string | null;
       reassignedTo: components["schemas"]["NamedPerson"][];
       registration?: components["schemas"]["ApprovalRegistration"] | null;
@@ -873,6 +976,7 @@ export interface components {
     };
     ApprovalDecision: {
       comment?: string | null;
+      passkey?: components["schemas"]["PasskeyDecision"] | null;
       toState: number;
       version?: number | null;
       walletSignature?: string | null;
@@ -1032,6 +1136,9 @@ export interface components {
       updatedAt: string;
       workflowId: string;
     };
+    CreatedPasskey: {
+      passkey: components["schemas"]["PasskeyCredential"];
+    };
     Delegate: {
       from?: string | null;
       id: string;
@@ -1130,6 +1237,26 @@ export interface components {
       data: components["schemas"]["OpenIdPage"];
       success: boolean;
     };
+    Done_PasskeyDecisionChallenge: {
+      data: components["schemas"]["PasskeyDecisionChallenge"];
+      success: boolean;
+    };
+    Done_PasskeyEnrolmentChallenge: {
+      data: components["schemas"]["PasskeyEnrolmentChallenge"];
+      success: boolean;
+    };
+    Done_PasskeyList: {
+      data: components["schemas"]["PasskeyList"];
+      success: boolean;
+    };
+    Done_PasskeySignInChallenge: {
+      data: components["schemas"]["PasskeySignInChallenge"];
+      success: boolean;
+    };
+    Done_PeopleImport: {
+      data: components["schemas"]["PeopleImport"];
+      success: boolean;
+    };
     Done_Person: {
       data: components["schemas"]["Person"];
       success: boolean;
@@ -1185,6 +1312,17 @@ export interface components {
     Done_WorkflowVerdict: {
       data: components["schemas"]["WorkflowVerdict"];
       success: boolean;
+    };
+    Done_WriteCheck: {
+      data: components["schemas"]["WriteCheck"];
+      success: boolean;
+    };
+    EnrolledPasskey: {
+      createdAt: string;
+      credentialId: string;
+      fingerprint: string;
+      name: string;
+      revokedAt?: string | null;
     };
     Envelope: {
       agent_key_id: number;
@@ -1303,6 +1441,7 @@ export interface components {
     };
     NewPerson: {
       department?: string | null;
+      email?: string | null;
       login: string;
       managerId?: string | null;
       name: string;
@@ -1336,9 +1475,66 @@ export interface components {
       error?: string | null;
       state: string;
     };
+    PasskeyAssertion: {
+      authenticatorData: string;
+      clientDataJson: string;
+      credentialId: string;
+      signature: string;
+    };
+    PasskeyCredential: {
+      algorithm: number;
+      credentialId: string;
+      publicKey: string;
+    };
+    PasskeyDecision: {
+      assertion: components["schemas"]["PasskeyAssertion"];
+      expiresAt: string;
+      nonce: string;
+    };
+    PasskeyDecisionChallenge: {
+      challenge: string;
+      credentialIds: string[];
+      expiresAt: string;
+      nonce: string;
+      rpId: string;
+    };
+    PasskeyEnrolment: {
+      assertion: components["schemas"]["PasskeyAssertion"];
+      endorsement?: components["schemas"]["PasskeyAssertion"] | null;
+      expiresAt: string;
+      name: string;
+      passkey: components["schemas"]["PasskeyCredential"];
+    };
+    PasskeyEnrolmentChallenge: {
+      challenge: string;
+      expiresAt: string;
+    };
+    PasskeyList: {
+      isEnrolled: boolean;
+      passkeys: components["schemas"]["EnrolledPasskey"][];
+      resetsAt?: string | null;
+      rpId?: string | null;
+      userHandle: string;
+    };
+    PasskeySignIn: {
+      assertion: components["schemas"]["PasskeyAssertion"];
+      challenge: string;
+      userHandle: string;
+    };
+    PasskeySignInChallenge: {
+      challenge: string;
+      rpId: string;
+    };
     PasswordChange: {
       currentPassword: string;
       newPassword: string;
+    };
+    PeopleImport: {
+      created: string[];
+      ignoredColumns: string[];
+      remaining: number;
+      unchanged: number;
+      updated: string[];
     };
     PeoplePage: {
       data: components["schemas"]["Person"][];
@@ -1348,6 +1544,7 @@ export interface components {
     Person: components["schemas"]["PersonDetails"] | components["schemas"]["PersonName"];
     PersonChange: {
       department?: string | null;
+      email?: string | null;
       isActive?: boolean | null;
       managerId?: string | null;
       name?: string | null;
@@ -1365,6 +1562,7 @@ export interface components {
       createdAt: string;
       delegate?: components["schemas"]["Delegate"] | null;
       department?: string | null;
+      email?: string | null;
       holdsOwnKey: boolean;
       id: string;
       isActive: boolean;
@@ -1409,6 +1607,7 @@ export interface components {
       method: components["schemas"]["SignInMethod"];
       number: number;
       on_behalf_of?: string | null;
+      passkey?: string | null;
       roles: string[];
       signed_by: string;
       told: string;
@@ -1439,6 +1638,12 @@ export interface components {
       tenant_id: string;
       tree_depth: number;
       ves_version: number;
+    };
+    QuotaDemand: {
+      available: number;
+      consumed: number;
+      name: string;
+      required: number;
     };
     RebuildProgress: {
       failures: string[];
@@ -1504,7 +1709,7 @@ export interface components {
       tenant_id: string;
       ves_version: number;
     };
-    SignInMethod: "password" | "own_key" | "wallet" | "open_id" | "api_key" | "clock" | "node";
+    SignInMethod: "password" | "own_key" | "wallet" | "open_id" | "passkey" | "api_key" | "clock" | "node";
     SignedInCaller: {
       id: string;
       name: string;
@@ -1590,6 +1795,7 @@ export interface components {
       onChain?: boolean;
       publishedAt: string;
       publishedBy: components["schemas"]["NamedPerson"];
+      requirePasskey: boolean;
       requireVersion: boolean;
       slaDays: number;
       states: components["schemas"]["WorkflowState"][];
@@ -1607,6 +1813,7 @@ export interface components {
       fields?: components["schemas"]["WorkflowField"][] | null;
       name?: string | null;
       onChain?: boolean | null;
+      requirePasskey?: boolean | null;
       requireVersion?: boolean | null;
       slaDays?: number | null;
       states?: components["schemas"]["WorkflowState"][] | null;
@@ -1627,6 +1834,7 @@ export interface components {
       fields?: components["schemas"]["WorkflowField"][];
       name: string;
       onChain?: boolean;
+      requirePasskey?: boolean;
       requireVersion?: boolean;
       slaDays?: number;
       states: components["schemas"]["WorkflowState"][];
@@ -1665,10 +1873,14 @@ export interface components {
       toState: number;
     };
     WorkflowVerdict: {
+      callProblem?: string | null;
       inferredOutcomes: components["schemas"]["InferredOutcome"][];
       isValid: boolean;
       problems: components["schemas"]["FieldProblem"][];
       warnings: components["schemas"]["FieldProblem"][];
+    };
+    WriteCheck: {
+      quotas: components["schemas"]["QuotaDemand"][];
     };
   };
   responses: never;
@@ -1983,6 +2195,42 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Done_SignedInSession"];
+        };
+      };
+    };
+  };
+  sign_in_with_passkey: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["PasskeySignIn"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_SignedInSession"];
+        };
+      };
+    };
+  };
+  begin_passkey_sign_in: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeySignInChallenge"];
         };
       };
     };
@@ -2405,6 +2653,26 @@ export interface operations {
       };
     };
   };
+  import_people: {
+    parameters: {
+      query?: {
+        dryRun?: boolean;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "text/csv": string;
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PeopleImport"];
+        };
+      };
+    };
+  };
   get_own_person: {
     parameters: {
       query?: never;
@@ -2447,6 +2715,42 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Done_PresentDelegate"];
+        };
+      };
+    };
+  };
+  enrol_passkey: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["PasskeyEnrolment"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyList"];
+        };
+      };
+    };
+  };
+  begin_passkey_enrolment: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["CreatedPasskey"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyEnrolmentChallenge"];
         };
       };
     };
@@ -2542,6 +2846,75 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Done_PersonInvitation"];
+        };
+      };
+    };
+  };
+  reset_passkeys: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyList"];
+        };
+      };
+    };
+  };
+  cancel_passkey_reset: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyList"];
+        };
+      };
+    };
+  };
+  list_passkeys: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyList"];
+        };
+      };
+    };
+  };
+  revoke_passkey: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+        fingerprint: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyList"];
         };
       };
     };
@@ -3038,6 +3411,29 @@ export interface operations {
       };
     };
   };
+  begin_passkey_decision: {
+    parameters: {
+      query?: never;
+      header?: {
+        "If-Match"?: string;
+      };
+      path: {
+        id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["IntendedDecision"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_PasskeyDecisionChallenge"];
+        };
+      };
+    };
+  };
   submit_signed_transition: {
     parameters: {
       query?: never;
@@ -3219,6 +3615,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Done_WorkflowVerdict"];
+        };
+      };
+    };
+  };
+  check_workflow_publication: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["WorkflowDefinition"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Done_WriteCheck"];
         };
       };
     };

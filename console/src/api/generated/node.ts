@@ -1362,6 +1362,16 @@ export interface paths {
     post: operations["create_endpoint"];
     delete?: never;
   };
+  "/api/v1/endpoints/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_endpoint"];
+    delete?: never;
+  };
   "/api/v1/endpoints/{id}": {
     parameters: {
       query?: never;
@@ -1380,6 +1390,16 @@ export interface paths {
     get: operations["list_endpoint_attempts"];
     put?: never;
     post?: never;
+    delete?: never;
+  };
+  "/api/v1/endpoints/{id}/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_endpoint_update"];
     delete?: never;
   };
   "/api/v1/endpoints/{id}/link": {
@@ -1542,6 +1562,16 @@ export interface paths {
     post?: never;
     delete: operations["delete_inbound_source"];
   };
+  "/api/v1/inbound-sources/{name}/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_inbound_source"];
+    delete?: never;
+  };
   "/api/v1/inbound/{organization_id}/{name}": {
     parameters: {
       query?: never;
@@ -1660,6 +1690,16 @@ export interface paths {
     get: operations["list_schemas"];
     put?: never;
     post: operations["register_schema"];
+    delete?: never;
+  };
+  "/api/v1/schemas/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_schema"];
     delete?: never;
   };
   "/api/v1/schemas/event-type/{event_type}": {
@@ -1822,6 +1862,16 @@ export interface paths {
     post: operations["backtest_new_trigger"];
     delete?: never;
   };
+  "/api/v1/triggers/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_trigger"];
+    delete?: never;
+  };
   "/api/v1/triggers/dry-run": {
     parameters: {
       query?: never;
@@ -1890,6 +1940,16 @@ export interface paths {
     get?: never;
     put?: never;
     post: operations["backtest_trigger"];
+    delete?: never;
+  };
+  "/api/v1/triggers/{id}/check": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["check_trigger_update"];
     delete?: never;
   };
   "/api/v1/triggers/{id}/circuit-breaker": {
@@ -2434,6 +2494,10 @@ export interface components {
     ActionSettings: {
       inline_contract_calls: boolean;
     };
+    ActionSettingsRequest: {
+      dry_run?: boolean;
+      inline_contract_calls: boolean;
+    };
     ActionTest: {
       code?: string | null;
       destination: string;
@@ -2600,6 +2664,10 @@ export interface components {
       state: components["schemas"]["AgentDeploymentState"];
       strategy: string;
       version: number;
+    };
+    AgentDeploymentCheck: {
+      quotas: components["schemas"]["QuotaDemand"][];
+      started: boolean;
     };
     AgentDeploymentLimits: {
       error_percent?: number;
@@ -3583,6 +3651,7 @@ export interface components {
     CheckedAction: {
       changed: boolean;
       data: components["schemas"]["NamedAction"];
+      quotas: components["schemas"]["QuotaDemand"][];
     };
     ClusterAddRequest: {
       address: string;
@@ -3939,6 +4008,7 @@ export interface components {
     ContractDeployment: {
       change: components["schemas"]["ContractChange"];
       code_hash: string;
+      simulation?: components["schemas"]["DeploymentSimulation"] | null;
       transaction?: string | null;
     };
     ContractInit: {
@@ -4065,6 +4135,9 @@ export interface components {
     Data_WebhookEndpoint: {
       data: components["schemas"]["WebhookEndpoint"];
     };
+    Data_WriteCheck: {
+      data: components["schemas"]["WriteCheck"];
+    };
     DeadLetterAnswer: {
       created_at: string;
       error_message: string;
@@ -4150,6 +4223,11 @@ export interface components {
       limit?: number | null;
       state?: string | null;
       trigger_id?: string | null;
+    };
+    DeploymentSimulation: {
+      called: string[];
+      failure?: string | null;
+      quotas: components["schemas"]["QuotaDemand"][];
     };
     DirectoryKey: {
       algorithm: string;
@@ -4886,6 +4964,12 @@ export interface components {
       running: number;
       waiting: number;
     };
+    QuotaDemand: {
+      available: number;
+      consumed: number;
+      name: string;
+      required: number;
+    };
     Readiness: {
       database: string;
       engine: string;
@@ -5507,6 +5591,9 @@ export interface components {
       organization_id: string;
       signing_secret?: string | null;
     };
+    WriteCheck: {
+      quotas: components["schemas"]["QuotaDemand"][];
+    };
   };
   responses: never;
   parameters: never;
@@ -5543,7 +5630,7 @@ export interface operations {
     };
     requestBody: {
       content: {
-        "application/json": components["schemas"]["ActionSettings"];
+        "application/json": components["schemas"]["ActionSettingsRequest"];
       };
     };
     responses: {
@@ -5705,8 +5792,10 @@ export interface operations {
       };
     };
     responses: {
-      204: {
-        content?: never;
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentDeploymentCheck"];
+        };
       };
     };
   };
@@ -8398,6 +8487,27 @@ export interface operations {
       };
     };
   };
+  check_endpoint: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["EndpointInput"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
+        };
+      };
+    };
+  };
   get_endpoint: {
     parameters: {
       query?: never;
@@ -8468,6 +8578,26 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["AttemptPage"];
+        };
+      };
+    };
+  };
+  check_endpoint_update: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["EndpointChanges"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
         };
       };
     };
@@ -8835,6 +8965,29 @@ export interface operations {
       };
     };
   };
+  check_inbound_source: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path: {
+        name: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["InboundSourceRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
+        };
+      };
+    };
+  };
   receive_inbound_event: {
     parameters: {
       query?: never;
@@ -9090,6 +9243,24 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["SchemaAnswer"];
+        };
+      };
+    };
+  };
+  check_schema: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["RegisterSchemaRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
         };
       };
     };
@@ -9430,6 +9601,27 @@ export interface operations {
       };
     };
   };
+  check_trigger: {
+    parameters: {
+      query?: never;
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["TriggerInput"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
+        };
+      };
+    };
+  };
   dry_run_new_trigger: {
     parameters: {
       query?: never;
@@ -9631,6 +9823,26 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Data_Backtest"];
+        };
+      };
+    };
+  };
+  check_trigger_update: {
+    parameters: {
+      query?: never;
+      path: {
+        id: string;
+      };
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["TriggerChanges"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_WriteCheck"];
         };
       };
     };

@@ -47,16 +47,23 @@ struct Change {
     row: RosterRow,
     stored: Option<Person>,
     has_new_profile: bool,
-    /// The sort key of the new manager, if that changes.
-    manager: Option<Option<String>>,
+    /// The new manager, if that changes.
+    manager: Option<Option<PersonRef>>,
 }
 
-/// The people as they will be after the import, by sort key.
+/// A person who may not exist yet. Logins are not unique, because one that was given up for OpenID can be reused.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum PersonRef {
+    Stored(AgentId),
+    New(String),
+}
+
+/// The people as they will be after the import.
 #[derive(Default)]
 struct Directory {
     /// Logins, then addresses, then names. `None` marks an ambiguous one.
-    keys: [HashMap<String, Option<String>>; 3],
-    active: HashSet<String>,
+    keys: [HashMap<String, Option<PersonRef>>; 3],
+    active: HashSet<PersonRef>,
 }
 
 impl Desk {
@@ -77,14 +84,12 @@ impl Desk {
             let people = stored.iter().map(|row| parse(row)).collect::<Result<Vec<Person>, _>>()?;
             let roster = Roster::parse(&file, 5 * PEOPLE_MAX as usize)
                 .map_err(|problem| Refusal::invalid(&[problem]))?;
-            let ids: HashMap<_, _> =
-                people.iter().map(|person| (person.sort_key().to_owned(), person.id)).collect();
-            desk.plan_import(&caller, roster, &people).map(|plan| (plan, ids))
+            desk.plan_import(&caller, roster, &people)
         });
-        let ((mut report, changes), ids) =
+        let (mut report, changes) =
             planned.await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))??;
         if !is_dry_run {
-            report.remaining = Box::pin(self.write_import(by, changes, ids)).await?;
+            report.remaining = Box::pin(self.write_import(by, changes)).await?;
         }
         Ok(report)
     }
@@ -106,13 +111,10 @@ impl Desk {
         let rows: Vec<_> =
             rows.into_iter().map(|row| (known.get(&lookalike_key(&row.login)).copied(), row)).collect();
         let directory = Directory::after(people, &rows);
-        let key_of: HashMap<_, _> = people.iter().map(|person| (person.id, person.sort_key())).collect();
         let (mut report, mut changes) =
             (PeopleImport { ignored_columns, ..PeopleImport::default() }, Vec::new());
         for (stored, mut row) in rows {
-            if let Some(earlier) =
-                seen.insert(lookalike_key(stored.map_or(&*row.login, Person::sort_key)), row.number)
-            {
+            if let Some(earlier) = seen.insert(PersonRef::of(stored, &row), row.number) {
                 problems.push(row.problem("login", format!("repeats row {earlier}")));
             }
             if stored.is_none() && row.is_active == Some(false) {
@@ -121,9 +123,8 @@ impl Desk {
             }
             row.login = stored.map_or(row.login.clone(), |person| person.sort_key().to_owned());
             problems.extend(self.row_problems(by, &row, stored));
-            let current = stored.and_then(|person| key_of.get(&person.manager_id?).copied());
             let manager = directory
-                .new_manager(&row, current)
+                .new_manager(&row, stored)
                 .map_err(|problem| problems.push(problem))
                 .unwrap_or_default();
             let has_new_profile = stored.is_none_or(|person| differs(&row, person));
@@ -173,12 +174,8 @@ impl Desk {
     }
 
     /// Returns the number of changes that are left. Managers come last, when all of them exist and are active.
-    async fn write_import(
-        &self,
-        by: &Caller,
-        changes: Vec<Change>,
-        mut ids: HashMap<String, AgentId>,
-    ) -> Result<usize, Refusal> {
+    async fn write_import(&self, by: &Caller, changes: Vec<Change>) -> Result<usize, Refusal> {
+        let mut created = HashMap::new();
         let (deadline, mut remaining) = (Instant::now() + WRITE_TIME_MAX, changes.len());
         for Change { row, stored, manager, .. } in changes.iter().filter(|change| change.has_new_profile) {
             let RosterRow { login, name, roles, is_active, email, department, .. } = row.clone();
@@ -197,18 +194,24 @@ impl Desk {
                 self.change_affiliated_person(by, person.id, change, affiliation, None).await?;
             } else {
                 let (name, roles) = (name.unwrap_or_else(|| login.clone()), roles.unwrap_or_default());
-                let new = NewPerson { login: login.clone(), name, roles, password: None, public_key: None };
-                ids.insert(login, self.add_affiliated_person(by, new, affiliation).await?);
+                let new = NewPerson { login, name, roles, password: None, public_key: None };
+                created.insert(
+                    PersonRef::of(None, row),
+                    self.add_affiliated_person(by, new, affiliation).await?,
+                );
             }
             remaining -= usize::from(manager.is_none());
             if Instant::now() >= deadline {
                 return Ok(remaining);
             }
         }
-        let id_of = |key: &String| ids.get(key).copied().ok_or_else(|| Refusal::not_found("person"));
+        let id_of = |person: &PersonRef| match person {
+            PersonRef::Stored(id) => Ok(*id),
+            PersonRef::New(_) => created.get(person).copied().ok_or_else(|| Refusal::not_found("person")),
+        };
         for Change { row, stored, manager, .. } in &changes {
             let Some(manager) = manager else { continue };
-            let id = stored.as_ref().map_or_else(|| id_of(&row.login), |person| Ok(person.id))?;
+            let id = id_of(&PersonRef::of(stored.as_ref(), row))?;
             let change = AffiliationChange {
                 manager_id: Some(manager.as_ref().map(id_of).transpose()?),
                 ..AffiliationChange::default()
@@ -223,6 +226,12 @@ impl Desk {
     }
 }
 
+impl PersonRef {
+    fn of(stored: Option<&Person>, row: &RosterRow) -> Self {
+        stored.map_or_else(|| Self::New(lookalike_key(&row.login)), |person| Self::Stored(person.id))
+    }
+}
+
 impl Directory {
     fn after(people: &[Person], rows: &[(Option<&Person>, RosterRow)]) -> Self {
         let mut directory = Self::default();
@@ -233,10 +242,11 @@ impl Directory {
             .filter(|person| !listed.contains(&person.id))
             .map(|person| (Some(person), &unlisted));
         for (stored, row) in rows.iter().map(|(stored, row)| (*stored, row)).chain(others) {
-            let key = stored.map_or(&*row.login, Person::sort_key).to_owned();
+            let (key, login) =
+                (PersonRef::of(stored, row), stored.map_or(&*row.login, Person::sort_key).to_owned());
             let email = row.email.as_ref().or(stored.map(|person| &person.email)).and_then(Option::as_ref);
             let name = row.name.as_ref().or(stored.map(|person| &person.name));
-            for (index, text) in directory.keys.iter_mut().zip([Some(&key), email, name]) {
+            for (index, text) in directory.keys.iter_mut().zip([Some(&login), email, name]) {
                 if let Some(text) = text {
                     index
                         .entry(normalized(text))
@@ -252,15 +262,22 @@ impl Directory {
     }
 
     /// The row's manager, unless it is the current one.
-    fn new_manager(&self, row: &RosterRow, current: Option<&str>) -> Result<Option<Option<String>>, Problem> {
+    fn new_manager(
+        &self,
+        row: &RosterRow,
+        stored: Option<&Person>,
+    ) -> Result<Option<Option<PersonRef>>, Problem> {
+        let current = stored.and_then(|person| person.manager_id).map(PersonRef::Stored);
         let text = match &row.manager {
             None => return Ok(None),
             Some(None) => return Ok(current.map(|_| None)),
             Some(Some(text)) => normalized(text),
         };
         match self.keys.iter().find_map(|index| index.get(&text)) {
-            Some(Some(key)) if Some(key.as_str()) == current => Ok(None),
-            Some(Some(key)) if *key != row.login && self.active.contains(key) => Ok(Some(Some(key.clone()))),
+            Some(Some(key)) if Some(key) == current.as_ref() => Ok(None),
+            Some(Some(key)) if *key != PersonRef::of(stored, row) && self.active.contains(key) => {
+                Ok(Some(Some(key.clone())))
+            }
             // The manager of someone who has left has often left too.
             _ if row.is_active == Some(false) => Ok(None),
             Some(Some(_)) => Err(row.problem("manager", "must be another active person")),

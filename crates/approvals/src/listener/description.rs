@@ -32,7 +32,7 @@ const OF_STEPS: [(&str, &str); 4] = [
     (
         "428",
         "`SIGNATURE_REQUIRED`: the node does not hold the person's key; sign `details.event`. `VERSION_REQUIRED`: the \
-         workflow requires `version`",
+         workflow requires `version`. `PASSKEY_REQUIRED`: the decision needs `passkey`",
     ),
 ];
 

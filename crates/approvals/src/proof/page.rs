@@ -122,8 +122,15 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         false => format!("<table><tr><th>Name</th><th>Bytes</th><th>SHA-256</th></tr>{documents}</table>"),
     };
     let wallets = steps.iter().filter_map(|step| Some((escaped(&step.actor), code(step.wallet.as_ref()?))));
-    let mut keys: Vec<(String, String)> =
-        steps.iter().map(|step| (escaped(&step.signed_by), code(step.key))).chain(wallets).collect();
+    let passkeys = steps
+        .iter()
+        .filter_map(|step| Some((format!("a passkey of {}", escaped(&step.actor)), code(step.passkey?))));
+    let mut keys: Vec<(String, String)> = steps
+        .iter()
+        .map(|step| (escaped(&step.signed_by), code(step.key)))
+        .chain(wallets)
+        .chain(passkeys)
+        .collect();
     keys.sort();
     keys.dedup();
     let keys: String =
@@ -160,7 +167,7 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
          {caveats}<h1>{title}</h1>\n<table>{about}</table>\n\
          <h2>What was done</h2>\n<table><tr><th>Event</th><th>When (UTC)</th><th>Who</th><th>Roles</th><th>Known by</th><th>What</th><th>Id</th></tr>{timeline}</table>\n\
          <h2>Documents</h2>\n{documents}\n\
-         <h2>Keys that signed</h2>\n<table><tr><th>Held by</th><th>Ed25519 key, or wallet</th></tr>{keys}</table>\n{chains}\
+         <h2>Keys that signed</h2>\n<table><tr><th>Held by</th><th>Ed25519 key, wallet or passkey</th></tr>{keys}</table>\n{chains}\
          <h2>How to check it</h2>\n\
          <p>This page proves nothing by itself. Its proof is the file whose SHA-256 is {file}. With it, and without any server:</p>\n\
          <pre>bowline verify approval approval.json --sequencer-key HEX --document FILE</pre>\n\

@@ -47,6 +47,7 @@ bowline_conformance::conformance! {
     messages {
         people_are_told_once_of_what_waits_for_them,
         a_message_goes_where_its_person_wants_it_now,
+        an_address_turns_mail_on_unless_the_sender_was_removed,
         whoever_must_act_next_is_notified,
     }
     import {

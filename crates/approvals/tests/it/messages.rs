@@ -29,6 +29,10 @@ fn email() -> Option<NewSender> {
 
 /// Gives the service the rules of deliveries, as a node does.
 pub(crate) fn with_deliveries(rig: &Rig) {
+    with_settings(rig, &Config::default());
+}
+
+fn with_settings(rig: &Rig, config: &Config) {
     let dependencies = Dependencies {
         store: Arc::clone(&rig.store),
         clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
@@ -37,7 +41,7 @@ pub(crate) fn with_deliveries(rig: &Rig) {
         secrets_key: [7; 32],
         instance: "one".to_owned(),
     };
-    rig.desk.send_by(Deliveries::build(&Config::default(), dependencies).unwrap().actions());
+    rig.desk.send_by(Deliveries::build(config, dependencies).unwrap().actions());
 }
 
 /// Makes the messages that are due. Returns their number, and the texts of all messages so far.
@@ -198,4 +202,18 @@ pub(crate) async fn whoever_must_act_next_is_notified(database: Arc<TestDatabase
     rig.desk.import_people(&admin, file.into(), false).await.unwrap();
     rig.submitted(&ann, &workflow).await;
     expect(next().await, &[("admin@", "Nobody can"), ("ann@", "Nobody can"), ("deputy@", "is awaiting")]);
+}
+
+pub(crate) async fn an_address_turns_mail_on_unless_the_sender_was_removed(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    // No worker runs, so nothing connects to it.
+    let mail = json!({ "smtp_url": "smtps://mail.example", "smtp_from": "events@mail.example" });
+    with_settings(&rig, &serde_json::from_value(mail).unwrap());
+    let (bob, admin) = (rig.person_with("bob", &[], None).await.0, rig.desk.operator(rig.tenant_id));
+    let owners = (ApprovalsPart::OWNERS.open)(&rig.store);
+    for (address, is_notified) in [("bob@x.example", true), ("robert@x.example", false)] {
+        rig.desk.import_people(&admin, format!("login,email\nbob,{address}").into(), false).await.unwrap();
+        assert_eq!(owners.owner(bob.uuid()).await.unwrap().is_some(), is_notified, "{address}");
+        rig.desk.set_sender(&admin, None).await.unwrap();
+    }
 }

@@ -195,3 +195,24 @@ pub(crate) async fn openid_works_with_each_algorithm_and_client_authentication(s
     node.until_said("access_denied").await;
     assert!(!node.said().contains("k7+Zp"));
 }
+
+pub(crate) async fn only_a_verified_address_is_taken_from_the_provider(site: Arc<TestSite>) {
+    let mut provider = Provider::start();
+    let node =
+        site.node("data").config(&format!("{}    email: true\n", provider.settings().await)).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let (api, admin) = (&office.beside, office.admin());
+    let (_, added) = post(&admin, "users", json!({ "login": "buyer", "name": "Buyer" })).await;
+    let path = format!("users/{}", added["data"]["id"].as_str().unwrap());
+    let invitation = post(&admin, &format!("{path}/invite"), json!({})).await.1["data"]["invitation"].take();
+    for (email, is_verified, expected) in [
+        ("a@x.example", false, None),
+        ("b@x.example", true, Some("b@x.example")),
+        ("no address", true, Some("b@x.example")),
+    ] {
+        provider.configure(&json!({ "claims": { "email": email, "email_verified": is_verified } })).await;
+        assert_eq!(through(&mut provider, api, json!({ "invitation": invitation })).await.0, 200, "{email}");
+        let person = admin.get(&format!("/api/v1/{path}")).await.json();
+        assert_eq!(person["data"]["mailbox"]["email"].as_str(), expected, "{email}");
+    }
+}

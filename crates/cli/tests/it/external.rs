@@ -16,6 +16,7 @@ on_both! {
         the_official_mcp_client_calls_agents,
     }
     approvals_identity {
+        only_a_verified_address_is_taken_from_the_provider,
         openid_works_with_each_algorithm_and_client_authentication,
     }
     console_sso {

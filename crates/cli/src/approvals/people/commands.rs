@@ -110,7 +110,7 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             context.refuse_curl()?;
             let mut body = json!({ "login": login, "name": login, "publicKey": public_key });
             profile.add_to(&mut body, context, listener).await?;
-            listener.told(context, &listener.post(&["users"], &body)?, |person| show(vec![person])).await
+            save(context, listener, &listener.post(&["users"], &body)?, &body).await
         }
         Command::ChangePerson { person, active, if_version, profile } => {
             context.refuse_curl()?;
@@ -126,7 +126,7 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
             }
             let id = find(context, listener, &person).await?.id.to_string();
             let call = Call::patch(&[API.as_slice(), &["users", &id]].concat(), &body)?;
-            listener.told(context, &listener.of(call), |person| show(vec![person])).await
+            save(context, listener, &listener.of(call), &body).await
         }
         Command::ImportPeople(options) => import::run(context, listener, options).await,
         Command::Passkeys(options) => passkeys::run(context, listener, options).await,
@@ -138,6 +138,14 @@ pub(in crate::approvals) async fn run(context: &Context, listener: &Listener, co
         }
         Command::Delegate(delegation) => delegate(context, listener, delegation).await,
     }
+}
+
+async fn save(context: &Context, listener: &Listener, call: &Call, body: &Value) -> Outcome {
+    let exit = listener.told(context, call, |person| show(vec![person])).await?;
+    if body["email"].is_string() {
+        import::warn_without_sender(context, listener).await;
+    }
+    Ok(exit)
 }
 
 impl Profile {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use bowline_approvals::responses::PeopleImport;
 use bowline_client::{ApiError, Call};
 use clap::Args;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::approvals::{API, Listener, data_of};
@@ -44,6 +45,7 @@ pub(super) async fn run(
         report.remaining =
             next.map_err(|failure| failure.next("run the command again to continue the import"))?.remaining;
     }
+    warn_without_sender(context, listener).await;
     if context.is_json() {
         output::line(&json!({ "success": true, "data": report }).to_string())?;
         return Ok(Exit::Done);
@@ -67,6 +69,17 @@ pub(super) async fn run(
         ));
     }
     Ok(Exit::Done)
+}
+
+/// Addresses have no effect without a sender. The change has been made, so a failed check does not fail the command.
+pub(super) async fn warn_without_sender(context: &Context, listener: &Listener) {
+    if let Ok(None) =
+        listener.fetch::<Option<IgnoredAny>>(context, &listener.get(&["messages", "sender"])).await
+    {
+        output::talk(
+            "note: nobody is notified until the organization has a sender; see Notifications in docs/guides/people.md",
+        );
+    }
 }
 
 /// The error names only the first invalid cell.
