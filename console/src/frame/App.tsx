@@ -9,6 +9,7 @@ import { announcement } from "../ui/browser";
 import { Dialog, Question } from "../ui/forms";
 import { Facts } from "../ui/lists";
 import { Copyable, Empty, Heading, Link, Problem, Sentence, Time } from "../ui/values";
+import { keepFocusWithin } from "./focus";
 import { Header } from "./Header";
 import { ENTRIES, isOfPeople, mayOpen, targetOf } from "./menu";
 import { Absent } from "./page";
@@ -21,9 +22,11 @@ export function App() {
   const main = useRef<HTMLElement>(null);
   const [isHelping, setHelping] = useState(false);
   useEffect(() => listenToKeys(() => setHelping(true)), []);
+  useEffect(() => keepFocusWithin(main.current as HTMLElement), []);
   useLayoutEffect(() => {
     scrollTo(0, scrolledTo());
-    if (shown.kind === "sign-in") document.getElementById("key")?.focus();
+    const keyField = shown.kind === "sign-in" ? document.getElementById("key") : null;
+    if (keyField && !keyField.closest("details")) keyField.focus();
     else if (shown.key > 1) main.current?.focus({ preventScroll: true });
   }, [shown.key, shown.kind]);
   return (

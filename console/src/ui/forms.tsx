@@ -75,11 +75,13 @@ export function Action({ text, run, dangerous }: { text: string; run: (tell: Tel
 interface FormProps extends Children {
   /** What each button does, by its text. Enter presses the first one. */
   actions: Record<string, (values: Values, tell: Tell, form: HTMLFormElement) => Outcome>;
+  /** The texts of the buttons that destroy or reject something. */
+  dangerous?: string[];
   label?: string;
   stacked?: boolean;
 }
 
-export function Form({ actions, label, stacked, children }: FormProps) {
+export function Form({ actions, dangerous, label, stacked, children }: FormProps) {
   const { isBusy, outcome, start } = useWork();
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
@@ -93,7 +95,13 @@ export function Form({ actions, label, stacked, children }: FormProps) {
         {children}
         <div class="actions">
           {Object.keys(actions).map((text) => (
-            <button key={text} type="submit" value={text} aria-disabled={isBusy}>
+            <button
+              key={text}
+              type="submit"
+              value={text}
+              class={dangerous?.includes(text) ? "dangerous" : undefined}
+              aria-disabled={isBusy}
+            >
               {text}
             </button>
           ))}
@@ -290,14 +298,29 @@ export function Dialog({ title, onClose, children }: { title: string; onClose: (
   );
 }
 
-const asked = new Store<{ question: string; cost: string; verb: string; resolve: (isYes: boolean) => void } | undefined>(
-  undefined,
-);
+interface Confirmation {
+  question: string;
+  cost: string;
+  verb: string;
+  /** Whether the button is red. By default it is for a verb that destroys something. */
+  isDangerous?: boolean;
+  /** Shown between the question and the cost. */
+  details?: ComponentChildren;
+}
+
+const DESTRUCTIVE = /^(Cancel|Delete|Disable|Discard|Remove|Reset|Retire|Revoke|Roll back|Stop|Suspend|Withdraw)\b/;
+
+const asked = new Store<(Confirmation & { resolve: (isYes: boolean) => void }) | undefined>(undefined);
 
 /** Asks before an act that can't be taken back, and says what it costs. Whether the answer is yes. */
-export function confirmed(question: string, cost: string, verb: string): Promise<boolean> {
+export function confirmed(
+  question: string,
+  cost: string,
+  verb: string,
+  { isDangerous = DESTRUCTIVE.test(verb), details }: Pick<Confirmation, "isDangerous" | "details"> = {},
+): Promise<boolean> {
   asked.value?.resolve(false);
-  return new Promise((resolve) => asked.set({ question, cost, verb, resolve }));
+  return new Promise((resolve) => asked.set({ question, cost, verb, isDangerous, details, resolve }));
 }
 
 function answer(isYes: boolean): void {
@@ -316,12 +339,14 @@ export function Question() {
   if (open === undefined) return null;
   return (
     <Dialog title={open.question} onClose={() => answer(false)}>
+      {open.details}
       <p>{open.cost}</p>
       <div class="actions">
+        {/* Not "Cancel", which is also a verb that needs confirming. A workflow can give a step any name. */}
         <button type="button" onClick={() => answer(false)}>
-          Cancel
+          {/^go back$/i.test(open.verb) ? "Close" : "Go back"}
         </button>
-        <button type="button" class="dangerous" onClick={() => answer(true)}>
+        <button type="button" class={open.isDangerous ? "dangerous" : "primary"} onClick={() => answer(true)}>
           {open.verb}
         </button>
       </div>

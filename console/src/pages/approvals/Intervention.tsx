@@ -42,7 +42,7 @@ export function Intervention({ who, found: { id, title, version, seats } }: { wh
   return (
     <Loaded load={() => everyone(who)}>
       {(people) => (
-        <Form stacked actions={{ "Reassign…": reassign, "Cancel the request…": cancel }}>
+        <Form stacked actions={{ "Reassign…": reassign, "Cancel the request…": cancel }} dangerous={["Cancel the request…"]}>
           <Field label="Reason" name="reason" required />
           {seats && seats.length > 1 && (
             <Select
