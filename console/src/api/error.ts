@@ -13,8 +13,11 @@ const REMEDIES: Record<string, string> = {
   EVENT_NOT_FOUND: "Check the ID and the stream.",
   EXPORT_TOO_LARGE: "Narrow the filters, and export in parts.",
   IDEMPOTENCY_KEY_REUSED: "An earlier attempt already created this request. Open it from your drafts to change it.",
+  NO_PASSKEY: "Add a passkey under My profile, then decide again.",
   NO_SENDER: "Ask an administrator to set up a notification channel on this page.",
   NOT_COMMITTED: "Commit the remaining events with `bowline commitments create`.",
+  PASSKEYS_UNAVAILABLE: "Sign in another way, or ask an operator to enable passkeys.",
+  PASSKEY_REQUIRED: "Review the request and decide again. Your browser then asks for your passkey.",
   SIGNATURE_REQUIRED: "Only you have your signing key: decide with `bowline approvals --signing-key FILE approve ID`.",
   SSO_INVALID_STATE: "Sign in again.",
   SSO_NOT_GRANTED: "Ask an administrator to add you to api.auth.sso.grants.",
@@ -25,6 +28,12 @@ const REMEDIES: Record<string, string> = {
   TRIGGER_NOT_FOUND: "Reload the list. The trigger was deleted or belongs to another organization.",
   VERSION_CONFLICT:
     "Nothing was recorded: someone acted on this request after you opened it. Review it as it is now, then try again.",
+};
+
+/** People have no API key, so the general remedies for these statuses would mislead them. */
+const APPROVALS_REMEDIES: Record<number, string> = {
+  401: "Check your credentials and sign in again. An administrator of your organization can send you a new invitation.",
+  403: "Ask an administrator of your organization for access.",
 };
 
 function remedyOf(status: number, code: string): string {
@@ -70,12 +79,16 @@ export function refusal(response: Response, text: string): ApiError {
   } catch {
     // A proxy between this page and the node answered.
   }
+  const code = String(told.code ?? "").toUpperCase();
+  const isOfApprovals = response.url.includes("/approvals/api/") && REMEDIES[code] === undefined;
   return new ApiError(String(told.message), {
     status: response.status,
-    code: String(told.code ?? "").toUpperCase(),
+    code,
     requestId: response.headers.get("x-request-id") ?? "",
     details: told.details,
-    fix: isObject(told.details) ? told.details.fix : undefined,
+    fix:
+      (isObject(told.details) ? told.details.fix : undefined) ??
+      (isOfApprovals ? APPROVALS_REMEDIES[response.status] : undefined),
   });
 }
 

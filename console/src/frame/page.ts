@@ -32,6 +32,12 @@ export function page<Data>(definition: Page<Data>): Page {
 /** The node or the credential has nothing for a page; the message says how to change that. */
 export class Absent extends Error {}
 
+/** The signed-in person belongs to another organization than the one that the link names. */
+export class OtherOrganization extends Error {}
+
+/** The node no longer accepts the session; `cause` is its response. */
+export class SessionEnded extends Error {}
+
 /** The router's way to load the data of the present page again. */
 export const reloader = new Store<() => Promise<void>>(async () => {});
 

@@ -10,7 +10,7 @@ import { every, isInUse } from "../live";
 import { backFromProvider } from "../pages/signIn";
 import { Store } from "../store";
 import { isOfPeople, mayOpen, pageNamed } from "./menu";
-import { type Page, reloader, type Visit } from "./page";
+import { OtherOrganization, type Page, reloader, SessionEnded, type Visit } from "./page";
 import { here } from "./place";
 
 /** Entries of the history whose scroll positions are kept. */
@@ -43,6 +43,8 @@ export async function startRouter(): Promise<void> {
   lostSince.listen((since) => since === undefined && reloader.value());
   try {
     await backFromProvider();
+    // Home needs an API key, so a person starts in the inbox.
+    if (location.hash === "" && person.isOpen && !session.isOpen) history.replaceState(history.state, "", "#/approvals");
     await show();
   } catch (error) {
     screen.set({ kind: "sign-in", name: here().name, key: 0, error });
@@ -96,6 +98,7 @@ function loader(page: Page, visit: Visit, identity: { name: string; key: number 
     } catch (error) {
       if (visit.signal.aborted) return;
       if (hasStatus(error, 401)) askWhoIsThere(identity, error);
+      else if (error instanceof OtherOrganization) screen.set({ kind: "sign-in", ...identity, error });
       else if (shown > 0) screen.set({ kind: "page", ...identity, page, visit, data, error });
       else screen.set({ kind: "failed", ...identity, page, error });
     }
@@ -105,7 +108,7 @@ function loader(page: Page, visit: Visit, identity: { name: string; key: number 
 function askWhoIsThere(identity: { name: string; key: number }, error: unknown): void {
   present.abort();
   (person.isOpen && isOfPeople(identity.name) ? person : session).forget();
-  screen.set({ kind: "sign-in", ...identity, error });
+  screen.set({ kind: "sign-in", ...identity, error: new SessionEnded("The session has ended.", { cause: error }) });
   isLoading.set(false);
 }
 

@@ -4,9 +4,11 @@
 import { useEffect, useState } from "preact/hooks";
 import { get, person, post, session } from "../api/client";
 import { lostSince } from "../api/connection";
-import { ApiError } from "../api/error";
-import { page } from "../frame/page";
-import { go, here } from "../frame/place";
+import { ApiError, unless } from "../api/error";
+import { passkeyHint } from "../api/passkeyHint";
+import { signChallenge, supportsPasskeys } from "../api/webauthn";
+import { OtherOrganization, page, SessionEnded } from "../frame/page";
+import { go, here, place } from "../frame/place";
 import { useStore } from "../store";
 import { Action, Field, Form, type Values } from "../ui/forms";
 import { Heading, Link, Problem } from "../ui/values";
@@ -15,9 +17,56 @@ import { hasWallet, keyOfWallet, SignElsewhere, signedByWallet } from "./wallet"
 /** Where a sign-in at the organization's provider was begun. */
 const PROVIDER = "bowline provider";
 
+let hasPrompted = false;
+
 type Done = { done: () => Promise<void> };
 
+/** A notification's link names an organization, and leads to the person's sign-in alone. */
 export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeople: boolean } & Done) {
+  const { organization, tenant_id } = here().parameters;
+  const isLink = isForPeople && organization !== undefined;
+  const isPersonFirst = isLink || (isForPeople && tenant_id === undefined);
+  const asOperator = <AsOperator error={error} done={done} />;
+  return (
+    <>
+      <Heading text="Sign in" />
+      {error !== undefined && (organizationChoice(error, toProvider) ?? <Reason error={error} isForPerson={isPersonFirst} />)}
+      {isPersonFirst ? (
+        <>
+          <AsPerson done={done} />
+          {isLink && !(error instanceof OtherOrganization) && <AutomaticPasskey done={done} />}
+          {!isLink && (
+            <details open={error instanceof ApiError && error.code.startsWith("SSO_")}>
+              <summary>As an operator</summary>
+              {asOperator}
+            </details>
+          )}
+        </>
+      ) : (
+        <>
+          {asOperator}
+          <details open={isForPeople}>
+            <summary>Use a personal account for approvals</summary>
+            <AsPerson done={done} />
+          </details>
+        </>
+      )}
+      <p>
+        <Link to="check">Verify an export, receipt or proof without signing in</Link>
+      </p>
+    </>
+  );
+}
+
+/** Why the page asks for a sign-in. An expired session is routine for a person, and is not shown as an error. */
+function Reason({ error, isForPerson }: { error: unknown; isForPerson: boolean }) {
+  if (error instanceof OtherOrganization) return <p class="notice">{error.message}</p>;
+  if (isForPerson && error instanceof SessionEnded)
+    return <p class="notice">Your session has ended. Sign in again to continue.</p>;
+  return <Problem error={error instanceof SessionEnded ? error.cause : error} />;
+}
+
+function AsOperator({ error, done }: { error: unknown } & Done) {
   const withKey = async ({ key = "" }: Values) => {
     if (/[^\x21-\x7e]/.test(key)) throw new Error("The API key contains an invalid character. Copy it again.");
     await session.begin(key === "" ? {} : { "x-api-key": key });
@@ -25,8 +74,6 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
   };
   return (
     <>
-      <Heading text="Sign in" />
-      {error !== undefined && (organizationChoice(error, toProvider) ?? <Problem error={error} />)}
       <SingleSignOn wasDenied={error instanceof ApiError && error.code === "SSO_NOT_GRANTED"} />
       <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
         <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
@@ -34,13 +81,6 @@ export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeop
           The admin key is in the file admin.key in the node's data directory. Leave this empty if authentication is disabled.
         </p>
       </Form>
-      <details open={isForPeople}>
-        <summary>Use a personal account for approvals</summary>
-        <AsPerson done={done} />
-      </details>
-      <p>
-        <Link to="check">Verify an export, receipt or proof without signing in</Link>
-      </p>
     </>
   );
 }
@@ -111,10 +151,10 @@ function AsPerson({ done }: Done) {
         <Field label="Name" name="login" required autoComplete="username" />
         <Field label="Password" name="password" type="password" required autoComplete="current-password" />
       </Form>
-      <details>
-        <summary>With single sign-on (OpenID Connect)</summary>
-        <Form stacked label="Single sign-on" actions={{ "Go to the provider": () => toProvider(linkedOrganization()) }} />
-      </details>
+      <div class="actions">
+        {supportsPasskeys() && <Action text="Sign in with a passkey" run={() => byPasskey().then(done)} />}
+        <Action text="Sign in with your work account" run={() => toProvider(linkedOrganization())} />
+      </div>
       <details>
         <summary>With a Casper wallet</summary>
         <ByWallet done={done} />
@@ -123,10 +163,41 @@ function AsPerson({ done }: Done) {
   );
 }
 
+async function byPasskey(signal?: AbortSignal): Promise<void> {
+  const { data } = await post("approvals/auth/passkey/challenge", {}, {}, { signal });
+  const { userHandle, assertion } = await signChallenge(data, signal);
+  await opened(await post("approvals/auth/passkey", {}, { challenge: data.challenge, userHandle, assertion }));
+  passkeyHint.set();
+}
+
+/** Asks for the passkey without a tap if one was used in this browser. After a failure, the form remains. */
+function AutomaticPasskey({ done }: Done) {
+  useEffect(() => {
+    if (!passkeyHint.isSet()) return;
+    const left = new AbortController();
+    // A session that is rejected straight away must not start another prompt.
+    if (!hasPrompted) byPasskey(left.signal).then(done, () => undefined);
+    hasPrompted = true;
+    return () => left.abort();
+  }, []);
+  return null;
+}
+
+/** Where the page `person` leads: back to the request from which it was opened, or to the inbox. */
+function destination(): string {
+  const { approval: id, organization } = here().parameters;
+  return id === undefined ? place("approvals") : place("approval", { id, organization });
+}
+
 async function toProvider(organization?: string): Promise<void> {
   const { name, parameters } = here();
-  const { data } = await post("approvals/auth/openid", {}, { organization, invitation: parameters.invitation });
-  sessionStorage.setItem(PROVIDER, JSON.stringify({ state: data.state, hash: name === "person" ? "" : location.hash }));
+  const attempt = await unless([404], post("approvals/auth/openid", {}, { organization, invitation: parameters.invitation }));
+  if (attempt === undefined) throw new Error("Work accounts (OpenID Connect) are not set up here. Sign in another way.");
+  const { data } = attempt;
+  sessionStorage.setItem(
+    PROVIDER,
+    JSON.stringify({ state: data.state, hash: name === "person" ? destination() : location.hash }),
+  );
   location.assign(data.url);
 }
 
@@ -186,7 +257,7 @@ export const asPerson = page({
   View: () => (
     <>
       <Heading text="Sign in as a person" />
-      <AsPerson done={async () => go("approvals")} />
+      <AsPerson done={async () => location.assign(destination())} />
     </>
   ),
 });

@@ -97,7 +97,9 @@ function Own({ who, chosen }: { who: Actor; chosen: ApprovalSchema["Mailbox"] | 
         </fieldset>
       </Form>
       {chosen && <Action text="Unsubscribe" run={() => remove("approvals/messages/me", {}, who).then(reload)} />}
-      <p class="quiet">At most one notification is sent every 15 minutes. It contains no link; sign in to decide.</p>
+      <p class="quiet">
+        At most one notification is sent every 15 minutes. Its link opens the request, and never decides anything.
+      </p>
     </>
   );
 }
