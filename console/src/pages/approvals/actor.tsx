@@ -3,9 +3,16 @@
 import { get, type Options, person } from "../../api/client";
 import { ApiError } from "../../api/error";
 import type { ApprovalSchema } from "../../api/types";
-import { Absent, type Page, page, type Visit } from "../../frame/page";
+import { Absent, OtherOrganization, type Page, page, type Visit } from "../../frame/page";
+import { Store } from "../../store";
 import { Select } from "../../ui/forms";
 import { type Tenants, tenantsFor } from "../tenant";
+import { type PasskeyList, ResetWarning } from "./PasskeyReset";
+
+const TENANT_ID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+
+/** The person for whom a page was last loaded. */
+export const signedInPerson = new Store<ApprovalSchema["SignedInCaller"] | undefined>(undefined);
 
 /** It also serves as the options of that actor's requests. */
 export interface Actor extends Options {
@@ -19,32 +26,59 @@ export interface Actor extends Options {
   kept: { tenant_id?: string };
 }
 
-interface ActorPage<Data> extends Omit<Page<Data & { who: Actor }>, "load"> {
+/** What every page of an actor has, in addition to its own data. */
+interface ActorData {
+  who: Actor;
+  /** Those of the person, if one has signed in. */
+  ownPasskeys?: PasskeyList;
+}
+
+interface ActorPage<Data> extends Omit<Page<Data & ActorData>, "load"> {
   load: (who: Actor, visit: Visit) => Promise<Data>;
 }
 
-/** A page that loads its data for the actor; it says so where the node serves no approvals. */
-export function actorPage<Data extends object>({ load, ...rest }: ActorPage<Data>): Page {
+/** A page that loads its data for the actor; it says so where the node serves no approvals, and warns of a passkey reset. */
+export function actorPage<Data extends object>({ load, View, ...rest }: ActorPage<Data>): Page {
   const loadForActor = async (visit: Visit, former?: unknown) => {
     try {
       // An API key stays with the organization that the page began with.
       const who = (former as { who: Actor } | undefined)?.who ?? (await actorOf(visit));
-      return { ...(await load(who, visit)), who };
+      const [data, passkeys] = await Promise.all([
+        load(who, visit),
+        who.me && get("approvals/users/{id}/passkeys", { id: who.me.id }, who),
+      ]);
+      return { ...data, who, ownPasskeys: passkeys?.data };
     } catch (error) {
       const isAbsent = error instanceof ApiError && error.code === "RESOURCE_NOT_FOUND";
       throw isAbsent ? new Absent("Approvals are disabled. Set `approvals.address` to enable them.") : error;
     }
   };
-  return page({ ...rest, load: loadForActor });
+  return page<Data & ActorData>({
+    ...rest,
+    load: loadForActor,
+    View: (props) => (
+      <>
+        <ResetWarning who={props.data.who} resetsAt={props.data.ownPasskeys?.resetsAt} />
+        <View {...props} />
+      </>
+    ),
+  });
 }
 
 async function actorOf(visit: Visit): Promise<Actor> {
-  const { signal } = visit;
+  const { signal, parameters } = visit;
+  // A sign-in link may give the organization's name instead, which only the node can resolve.
+  const linked = TENANT_ID.exec(parameters.organization ?? "")?.[0].toLowerCase();
   if (person.isOpen) {
     const { data: me } = await get("approvals/auth/me", {}, visit);
+    signedInPerson.set(me);
+    if (linked !== undefined && linked !== me.organizationId)
+      throw new OtherOrganization(
+        `You are signed in as ${me.name}, but this link is for another organization. Sign in to that one.`,
+      );
     return { signal, me, organization: me.organizationId, headers: {}, kept: {} };
   }
-  const tenants = await tenantsFor(visit);
+  const tenants = await tenantsFor({ ...visit, parameters: { tenant_id: parameters.tenant_id ?? linked } });
   const { tenant_id } = tenants;
   return { signal, tenants, organization: tenant_id, headers: { "x-organization-id": tenant_id }, kept: { tenant_id } };
 }

@@ -1,6 +1,7 @@
-// The people of an organization. Everyone sees names; administrators add, change and invite people, and set their delegations.
+// The people of an organization. Everyone sees names; administrators add, import, change and invite people, and set their delegations.
 
 import { address, get, patch, post } from "../../api/client";
+import { unless } from "../../api/error";
 import type { ApprovalSchema } from "../../api/types";
 import { reload } from "../../frame/page";
 import { go, place } from "../../frame/place";
@@ -10,6 +11,8 @@ import { CommandLine, Copyable, Folded, Heading, Link, State, Time } from "../..
 import { TenantChoice } from "../tenant";
 import { type Actor, actorPage, everyone, rolesOf } from "./actor";
 import { Delegation } from "./Delegation";
+import { Passkeys } from "./Passkeys";
+import { PeopleImport } from "./PeopleImport";
 
 type Person = ApprovalSchema["Person"];
 type Details = ApprovalSchema["PersonDetails"];
@@ -25,8 +28,8 @@ function managerOf(person: Details | undefined, active: Person[]): string | unde
   return person?.managerId ? (active.find(({ id }) => id === person.managerId)?.name ?? "A deactivated person") : undefined;
 }
 
-function profileOf({ name = "", roles, managerId, department }: Values) {
-  return { name, roles: rolesOf(roles), managerId: managerId ?? null, department: department ?? null };
+function profileOf({ name = "", email, roles, managerId, department }: Values) {
+  return { name, email: email ?? null, roles: rolesOf(roles), managerId: managerId ?? null, department: department ?? null };
 }
 
 export const people = actorPage({
@@ -57,6 +60,7 @@ export const people = actorPage({
             ),
             Status: statusOf,
             ...(mayManage(who) && {
+              Email: (one: Person) => detailsOf(one)?.email,
               Roles: (one: Person) => detailsOf(one)?.roles.join(", "),
               Department: (one: Person) => detailsOf(one)?.department,
               Manager: (one: Person) => managerOf(detailsOf(one), active),
@@ -72,6 +76,11 @@ export const people = actorPage({
             </Form>
           </Folded>
         )}
+        {mayManage(who) && (
+          <Folded summary="Import CSV">
+            <PeopleImport who={who} />
+          </Folded>
+        )}
         <CommandLine command="bowline approvals people" url={address("approvals/users")} headers={who.headers} />
       </>
     );
@@ -80,11 +89,16 @@ export const people = actorPage({
 
 export const profile = actorPage({
   title: "Person",
-  load: async (who, { parameters: { id } }) => {
-    const [{ data }, active] = await Promise.all([get("approvals/users/{id}", { id }, who), everyone(who)]);
-    return { person: data, active };
+  load: async (who, { parameters: { id = who.me?.id } }) => {
+    const [{ data }, active, passkeys] = await Promise.all([
+      get("approvals/users/{id}", { id }, who),
+      everyone(who),
+      id !== who.me?.id && mayManage(who) ? unless([403], get("approvals/users/{id}/passkeys", { id }, who)) : undefined,
+    ]);
+    return { person: data, active, theirPasskeys: passkeys?.data };
   },
-  View({ data: { who, person, active } }) {
+  View({ data: { who, person, active, ownPasskeys, theirPasskeys } }) {
+    const passkeys = person.id === who.me?.id ? ownPasskeys : theirPasskeys;
     const details = detailsOf(person);
     return (
       <>
@@ -94,12 +108,14 @@ export const profile = actorPage({
             <Facts
               of={{
                 Login: details.login,
+                Email: details.email,
                 Roles: details.roles.join(", "),
                 Department: details.department,
                 Manager: managerOf(details, active),
               }}
             />
             {mayManage(who) && <Management who={who} person={details} active={active} />}
+            {passkeys && <Passkeys who={who} person={details} list={passkeys} mayReset={mayManage(who)} />}
             <h2>Delegation</h2>
             <Delegation who={who} person={person} />
           </>
@@ -118,7 +134,7 @@ function Management({ who, person, active }: { who: Actor; person: Details; acti
   const { id } = person;
   const change = async (values: Values) => {
     const changes = Object.entries({ ...profileOf(values), isActive: values.isActive === "on" }).filter(
-      ([name, value]) => JSON.stringify(value) !== JSON.stringify(person[name as keyof Details]),
+      ([name, value]) => JSON.stringify(value) !== JSON.stringify(person[name as keyof Details] ?? null),
     );
     if (changes.length > 0)
       await patch("approvals/users/{id}", { id }, { ...Object.fromEntries(changes), version: person.version }, who).then(reload);
@@ -164,6 +180,7 @@ function ProfileInputs({ person, active }: { person?: Details; active: Person[] 
   return (
     <>
       <Field label="Name" name="name" value={person?.name} required maxLength={200} />
+      <Field label="Email address for notifications" name="email" type="email" value={person?.email} />
       <Field label="Roles, separated by commas" name="roles" value={person?.roles.join(", ")} />
       <Field label="Department" name="department" value={person?.department} suggestions={departments} maxLength={200} />
       <Select label="Manager" name="managerId" options={[...managers]} value={person?.managerId} />

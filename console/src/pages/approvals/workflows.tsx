@@ -78,7 +78,7 @@ export const workflows = actorPage({
 /** The editable members of a workflow. A stored state that is not terminal has a placeholder outcome, which is dropped. */
 function definitionOf(workflow: Definition): Definition {
   const { name, description, fields, transitions, slaDays, escalationDays } = workflow;
-  const { onChain, requireVersion, distinctApprovers, documentRoles } = workflow;
+  const { onChain, requireVersion, requirePasskey, distinctApprovers, documentRoles } = workflow;
   const states = workflow.states.map((state) => (state.isTerminal ? state : { ...state, outcome: undefined }));
   return {
     name,
@@ -90,6 +90,7 @@ function definitionOf(workflow: Definition): Definition {
     escalationDays,
     onChain,
     requireVersion,
+    requirePasskey,
     distinctApprovers,
     documentRoles,
   };
@@ -127,6 +128,7 @@ export const workflow = actorPage({
         escalationDays: numberOf(escalationDays) ?? 0,
         onChain: onChain === "on",
         requireVersion: rules.requireVersion === "on",
+        requirePasskey: rules.requirePasskey === "on",
         distinctApprovers: rules.distinctApprovers === "on",
         documentRoles: rolesOf(rules.documentRoles),
       });
@@ -170,6 +172,7 @@ export const workflow = actorPage({
           <Field label="Escalate after (days)" name="escalationDays" value={first.escalationDays} {...DAYS} />
           <Field label="Other roles that may add documents" name="documentRoles" value={first.documentRoles?.join(", ")} />
           <Checkbox label="One person cannot approve two tiers" name="distinctApprovers" checked={first.distinctApprovers} />
+          <Checkbox label="Decisions must be signed with a passkey" name="requirePasskey" checked={first.requirePasskey} />
           <Checkbox label="API decisions must name the version" name="requireVersion" checked={first.requireVersion} />
           <Checkbox label="Registered on the Casper chain" name="onChain" checked={first.onChain} />
         </LiveForm>
