@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { person, session } from "../api/client";
 import { lostSince } from "../api/connection";
+import { passkeyHint } from "../api/passkeyHint";
 import { useStore } from "../store";
 import { isUtc, zone } from "../ui/format";
 import { Action, Select, valuesOf } from "../ui/forms";
@@ -10,6 +11,7 @@ import { State } from "../ui/values";
 import { type Entry, mayOpen, pageNamed, SECTIONS, targetOf } from "./menu";
 import { go, here, place, RANGES } from "./place";
 import { screen, show } from "./router";
+import { tabsOf } from "./tabs";
 
 export function Header({ name }: { name: string }) {
   const isLost = useStore(lostSince) !== undefined;
@@ -21,12 +23,12 @@ export function Header({ name }: { name: string }) {
   const holds = ({ pages }: Entry) => Object.hasOwn(pages, name);
   const isOpen = (entry?: Entry) => mayOpen(targetOf(entry));
   const section = SECTIONS.find(({ entries }) => entries.some(holds));
-  const entries = section?.entries.filter(isOpen) ?? [];
+  const tabs = tabsOf(section?.entries ?? [], name, parameters);
   const change = (changes: Record<string, string | undefined>) => go(name, { ...here().parameters, ...changes });
   return (
     <header class={isExpanded ? undefined : "collapsed"}>
       <div class="bar">
-        <a class="brand" href={place("home")}>
+        <a class="brand" href={place(person.isOpen && !session.isOpen ? "approvals" : "home")}>
           Bowline
         </a>
         <button
@@ -52,14 +54,14 @@ export function Header({ name }: { name: string }) {
       </div>
       <div class="bar second">
         <nav aria-label="Pages in this section">
-          {entries.length > 1 &&
-            entries.map((entry) => (
+          {tabs.length > 1 &&
+            tabs.map(({ text, target, isCurrent }) => (
               <a
-                key={entry.text}
-                href={place(targetOf(entry), { tenant_id: parameters.tenant_id })}
-                aria-current={holds(entry) ? "page" : undefined}
+                key={text}
+                href={place(target, { tenant_id: parameters.tenant_id })}
+                aria-current={isCurrent ? "page" : undefined}
               >
-                {entry.text}
+                {text}
               </a>
             ))}
         </nav>
@@ -114,5 +116,6 @@ async function signOut(): Promise<void> {
   await Promise.all([person.end(), session.end()]).catch((error: Error) => {
     throw new Error(`You are still signed in. ${error.message}`);
   });
+  passkeyHint.clear();
   await show();
 }
