@@ -176,6 +176,7 @@ test("a blocked request is reassigned, and only its whole proof is approved", as
   await told(page, "Votes so far");
   const { version } = await api(`workflow-instances/${id}`);
   await api(`workflow-instances/${id}/transition`, { toState: 10, version }, "controller");
+  await unfold("Details");
   await button(page, "Verify in this browser").click();
   await told(page, "Status of the request: APPROVED");
   const proof = await api(`compliance-proofs/instance/${id}`, {});

@@ -35,7 +35,7 @@ export function ContentChanges({
       <Table
         caption="Changes"
         rows={rows}
-        empty="The type or structure of a value changed. See the data as JSON."
+        empty="The type or structure of a value changed. See the data as JSON under Details."
         columns={{
           Item: ([, { label }]) => label,
           Before: ([key]) => before.get(key)?.value,

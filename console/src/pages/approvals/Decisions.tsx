@@ -3,52 +3,85 @@
 
 import { useState } from "preact/hooks";
 import { post } from "../../api/client";
+import { passkeyHint } from "../../api/passkeyHint";
 import type { ApprovalSchema } from "../../api/types";
+import { signChallenge } from "../../api/webauthn";
 import { reload } from "../../frame/page";
 import { Action, confirmed, Form, type Outcome, TextArea, type Values } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
-import { Empty, Folded } from "../../ui/values";
+import { Empty, Folded, Link } from "../../ui/values";
 import { hasWallet, SignElsewhere, signedByWallet } from "../wallet";
 import { type Actor, everyone, PersonSelect } from "./actor";
+import { hasEnded, RestoreWarning } from "./Status";
+
+type Approval = ApprovalSchema["Approval"];
+type Transition = ApprovalSchema["AllowedTransition"];
 
 type Props = {
   who: Actor;
-  found: ApprovalSchema["Approval"];
+  found: Approval;
   needsReview: boolean;
-  saveEdits: () => Promise<ApprovalSchema["Approval"]>;
+  hasPasskey: boolean;
+  saveEdits: () => Promise<Approval>;
+  /** Receives the step that was recorded, or nothing once it no longer applies. */
+  onTaken: (taken?: Transition) => void;
 };
 
-export function Decisions({ who, found, needsReview, saveEdits }: Props) {
+const isDangerous = ({ intent }: Transition): boolean => intent === "reject" || intent === "cancel";
+
+/** The first button is the highlighted one, so steps that advance the request come first and those that end it last. */
+const rankOf = (one: Transition): number => (["approve", "submit"].includes(one.intent) ? 0 : isDangerous(one) ? 2 : 1);
+
+function confirmDecision(request: Approval, transition: Transition, note: string, comment?: string): Promise<boolean> {
+  const { name, stateName, quorum, needsPasskey } = transition;
+  const signature = needsPasskey ? "You sign the decision with your passkey, and it" : "The decision is signed in your name and";
+  const cost = `${note}Next state: ${stateName}. ${signature} stays on record.${quorum > 1 ? ` ${quorum} votes are required.` : ""}`;
+  const details = (
+    <>
+      {request.amount && <p class="amount">{request.amount}</p>}
+      <p>Requested by {request.requester.name}</p>
+      {comment && <p>Your comment: {comment}</p>}
+      <RestoreWarning of={request} />
+    </>
+  );
+  return confirmed(`${name}: ${request.title}?`, cost, name, { isDangerous: isDangerous(transition), details });
+}
+
+/** Has the person's passkey sign a challenge that binds this decision to the request's content. */
+async function signWithPasskey(who: Actor, id: string, decision: ApprovalSchema["IntendedDecision"]) {
+  const { data } = await post("approvals/workflow-instances/{id}/transition/challenge", { id }, decision, who);
+  const { assertion } = await signChallenge(data, who.signal);
+  passkeyHint.set();
+  return { nonce: data.nonce, expiresAt: data.expiresAt, assertion };
+}
+
+export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTaken }: Props) {
   const { id, permissions, availableTransitions: transitions } = found;
   const [toSign, setToSign] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
   const decide =
-    (chosen: ApprovalSchema["AllowedTransition"]) =>
+    (chosen: Transition) =>
     async ({ comment }: Values, _: unknown, form: HTMLFormElement) => {
-      const { version, availableTransitions } = await saveEdits();
+      const request = await saveEdits();
+      const { version, availableTransitions } = request;
       const saved = version === found.version ? "" : "Your changes to the data were saved. ";
       const transition = availableTransitions.find(({ toState, name }) => toState === chosen.toState && name === chosen.name);
       if (!transition) return `${saved}“${chosen.name}” does not apply to the new data.`;
-      const { toState, name, stateName, quorum } = transition;
+      const decision = { toState: transition.toState, comment, version };
+      const record = async (walletSignature?: string) => {
+        const passkey = transition.needsPasskey ? await signWithPasskey(who, id, decision) : undefined;
+        await post("approvals/workflow-instances/{id}/transition", { id }, { ...decision, walletSignature, passkey }, who);
+      };
       const take = async (walletSignature?: string) => {
-        const cost = `${saved}Next state: ${stateName}. The decision is signed in your name and stays on record.${quorum > 1 ? ` ${quorum} votes are required.` : ""}`;
-        if (!(await confirmed(`${name}: ${found.title}?`, cost, name))) return;
+        if (!(await confirmDecision(request, transition, saved, comment))) return;
+        onTaken(undefined);
         // After a refusal the page shows who was faster.
-        await post(
-          "approvals/workflow-instances/{id}/transition",
-          { id },
-          { toState, comment, walletSignature, version },
-          who,
-        ).finally(reload);
+        await record(walletSignature).finally(reload);
         form.reset();
         setToSign(undefined);
+        onTaken(transition);
       };
       if (!transition.needsWallet) return take();
-      const { data } = await post(
-        "approvals/workflow-instances/{id}/transition/text",
-        { id },
-        { toState, comment, version },
-        who,
-      ).finally(reload);
+      const { data } = await post("approvals/workflow-instances/{id}/transition/text", { id }, decision, who).finally(reload);
       if (hasWallet()) return take(await signedByWallet(data.text, data.publicKey));
       setToSign({ ...data, verb: "Submit signed decision", onSigned: take });
     };
@@ -60,19 +93,38 @@ export function Decisions({ who, found, needsReview, saveEdits }: Props) {
   };
   const withdraw = async () => {
     if (!(await confirmed("Withdraw your decision?", "The step stays on record, and no longer counts.", "Withdraw"))) return;
-    await post("approvals/workflow-instances/{id}/withdraw", { id }, undefined, who).then(reload);
+    await post("approvals/workflow-instances/{id}/withdraw", { id }, undefined, who);
+    onTaken(undefined);
+    await reload();
   };
   const assign = ({ userId }: Values): Outcome =>
     post("approvals/workflow-instances/{id}/assign-approver", { id }, { userId }, who).then(reload);
   const isNameShared = (name: string) => transitions.filter((one) => one.name === name).length > 1;
-  const actions = (needsReview ? [] : transitions).map((one) => [
-    isNameShared(one.name) ? `${one.name} (${one.stateName})…` : `${one.name}…`,
-    decide(one),
-  ]);
+  const labelOf = ({ name, stateName }: Transition): string => (isNameShared(name) ? `${name} (${stateName})…` : `${name}…`);
+  const offered = needsReview ? [] : transitions.toSorted((one, other) => rankOf(one) - rankOf(other));
+  const actions = offered.map((one) => [labelOf(one), decide(one)]);
+  const hasVoted = found.votes.some((vote) => vote.by === who.me?.name);
   return (
-    <>
-      {transitions.length === 0 && <Empty>No decision is available to {who.me ? "you" : "an API key"} now.</Empty>}
-      <Form actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Add comment": say }) }}>
+    <div class="decision">
+      {transitions.length > 0 && <h2>Decide</h2>}
+      {!who.me && transitions.length === 0 && !hasEnded(found) && (
+        <Empty>
+          You are signed in with an API key.{" "}
+          <Link to="person" with={{ organization: who.organization, approval: id }}>
+            Sign in as a person
+          </Link>{" "}
+          to decide.
+        </Empty>
+      )}
+      {who.me && !hasPasskey && transitions.some((one) => one.needsPasskey) && (
+        <p class="notice">
+          This decision must be signed with a passkey. <Link to="profile">Add a passkey</Link> first.
+        </p>
+      )}
+      <Form
+        actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Add comment": say }) }}
+        dangerous={offered.filter(isDangerous).map(labelOf)}
+      >
         {(permissions.comment || actions.length > 0) && <TextArea label="Comment" name="comment" rows={2} />}
       </Form>
       {toSign && (
@@ -89,13 +141,14 @@ export function Decisions({ who, found, needsReview, saveEdits }: Props) {
         </>
       )}
       <div class="actions">
-        {found.votes.some((vote) => vote.by === who.me?.name) && <Action text="Withdraw your decision…" run={withdraw} />}
+        {hasVoted && <Action text="Withdraw your decision…" run={withdraw} />}
         {permissions.resubmit && (
           <Action
             text="Reopen as draft"
             run={async () => {
               const { version } = await saveEdits();
               await post("approvals/workflow-instances/{id}/resubmit", { id }, { version }, who).finally(reload);
+              onTaken(undefined);
             }}
           />
         )}
@@ -111,6 +164,6 @@ export function Decisions({ who, found, needsReview, saveEdits }: Props) {
           </Loaded>
         </Folded>
       )}
-    </>
+    </div>
   );
 }

@@ -5,7 +5,7 @@ import { isObject, verbatim, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { Field, Select, TextArea, type Values } from "../../ui/forms";
 import { inputText, readNumber } from "../../ui/numbers";
-import { Empty, Folded, Json } from "../../ui/values";
+import { Empty } from "../../ui/values";
 
 type Declared = ApprovalSchema["WorkflowField"];
 
@@ -65,21 +65,16 @@ function typed({ name, label, type, options }: Declared, text: string): unknown 
   return options?.find((option) => option.trim() === text) ?? text;
 }
 
-export function Summary({ found: { summary, data } }: { found: ApprovalSchema["Approval"] }) {
+export function Summary({ found: { summary } }: { found: ApprovalSchema["Approval"] }) {
   if (!summary?.length) return <Empty>The request has no data.</Empty>;
   return (
-    <>
-      <dl>
-        {summary.map(({ name, label, value }) => (
-          <div key={name}>
-            <dt>{label}</dt>
-            <dd>{value || "–"}</dd>
-          </div>
-        ))}
-      </dl>
-      <Folded summary="As JSON">
-        <Json value={data} name="data" />
-      </Folded>
-    </>
+    <dl>
+      {summary.map(({ name, label, value }) => (
+        <div key={name}>
+          <dt>{label}</dt>
+          <dd>{value || "–"}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }

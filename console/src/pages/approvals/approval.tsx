@@ -8,18 +8,21 @@ import { reload } from "../../frame/page";
 import { place } from "../../frame/place";
 import { save } from "../../ui/browser";
 import { CheckHere } from "../../ui/Check";
-import { count, shell } from "../../ui/format";
+import { shell } from "../../ui/format";
 import { Action, Form, requireValid, valuesOf } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
-import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, Problem, Sentence, State, Time } from "../../ui/values";
+import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { checkFiles } from "../../verify/evidence";
 import { trustedWith } from "../../verify/pins";
 import { type Actor, actorName, actorPage } from "./actor";
 import { ContentChanges, hasChanged } from "./ContentChanges";
+import { DecisionNotice } from "./DecisionNotice";
 import { Decisions } from "./Decisions";
+import { Documents } from "./Documents";
 import { Intervention } from "./Intervention";
+import { activePasskeys } from "./Passkeys";
 import { DataInputs, dataOf, Summary } from "./RequestData";
-import { hasEnded, Status } from "./Status";
+import { hasEnded, RestoreWarning, Status } from "./Status";
 
 const QUEUE_MAX = 20;
 
@@ -29,6 +32,11 @@ type Props = { who: Actor; found: ApprovalSchema["Approval"] };
 type Editing = { onEdited: (response: { data: Props["found"] }) => Promise<void> };
 
 const ENDING_EVENTS = ["approval.transition", "approval.escalated", "approval.terminated"];
+
+/** The node's sentence about a document ends with its hash, which the page shows under Details. */
+function withoutHash({ eventType, told }: ApprovalSchema["TrailLine"]): string {
+  return eventType === "approval.document" ? told.replace(/, SHA-256 \w+$/, "") : told;
+}
 
 // The page does not poll, but it reloads after an action or a lost connection. If that brings other content, decisions are withheld
 // until the person has reviewed the differences.
@@ -44,7 +52,8 @@ export const approval = actorPage({
     ]);
     return { found: found.data, trail: trail.data, queue: queue.data };
   },
-  View({ data: { who, found, trail, queue } }) {
+  View({ data: { who, found, trail, queue, ownPasskeys } }) {
+    const [taken, setTaken] = useState<ApprovalSchema["AllowedTransition"] | undefined>(undefined);
     const decision = trail.findLast((line) => ENDING_EVENTS.includes(line.eventType));
     const [reviewed, setReviewed] = useState(found);
     const needsReview = hasChanged(reviewed, found);
@@ -54,12 +63,6 @@ export const approval = actorPage({
       return reload();
     };
     const { editor, saveEdits } = useDataEditor({ who, found, onEdited });
-    const proof = (
-      <>
-        <h2>Proof</h2>
-        <Proof who={who} found={found} />
-      </>
-    );
     return (
       <div class="columns with-queue">
         <nav class="queue" aria-labelledby="queue">
@@ -80,11 +83,14 @@ export const approval = actorPage({
             </Link>
           </p>
         </nav>
-        <div>
+        <div class="request">
           <Heading text={found.title}>
             <Status of={found} />
           </Heading>
-          {hasEnded(found) && decision && (
+          {found.amount && <p class="amount">{found.amount}</p>}
+          {found.progress && <p>{found.progress}</p>}
+          {taken && <DecisionNotice who={who} taken={taken} next={queue.find(({ id }) => id !== found.id)} />}
+          {!taken && hasEnded(found) && decision && (
             <p class="notice">
               Already decided by {actorName(decision)} at <Time at={decision.at} />.
             </p>
@@ -94,12 +100,7 @@ export const approval = actorPage({
               The workflow does not say whether this state is an approval. Do not treat the request as approved.
             </p>
           )}
-          {found.restoredAt && (
-            <p class="problem">
-              A restore or failover rewound the database (<Time at={found.restoredAt} />
-              ). This request may already have been decided and acted on. Check that before you decide.
-            </p>
-          )}
+          <RestoreWarning of={found} />
           {found.blockedReason && (
             <p class="problem">
               Nobody can approve this request: <Sentence text={found.blockedReason} />. An administrator can reassign or cancel
@@ -108,7 +109,6 @@ export const approval = actorPage({
           )}
           <Facts
             of={{
-              Workflow: `${found.workflowName} version ${found.workflowVersion}`,
               Requester: found.requester.name,
               "Votes so far": found.votes.map((vote) => vote.by).join(", "),
               Reviewers: [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
@@ -118,18 +118,21 @@ export const approval = actorPage({
                   <Time at={found.dueAt} /> {found.isLate && <State is="late" />}
                 </>
               ),
-              Approval: <Id of={found.id} />,
             }}
           />
-          {hasEnded(found) && proof}
           <h2>Data</h2>
           <Summary found={found} />
           {found.permissions.edit && editor}
-          <h2>Documents</h2>
           <Documents who={who} found={found} onEdited={onEdited} />
-          <h2>Decide</h2>
           {needsReview && <ContentChanges reviewed={reviewed} current={found} onReviewed={() => setReviewed(found)} />}
-          <Decisions who={who} found={found} needsReview={needsReview} saveEdits={saveEdits} />
+          <Decisions
+            who={who}
+            found={found}
+            needsReview={needsReview}
+            hasPasskey={ownPasskeys !== undefined && activePasskeys(ownPasskeys).length > 0}
+            saveEdits={saveEdits}
+            onTaken={setTaken}
+          />
           {found.permissions.reassign && (
             <Folded summary="Reassign or cancel as an administrator">
               <Intervention who={who} found={found} />
@@ -139,20 +142,15 @@ export const approval = actorPage({
           <ol class="steps">
             {trail.map((line) => (
               <li key={line.number} class="done">
-                <strong>{actorName(line)}</strong> <Sentence text={line.told} />
+                <strong>{actorName(line)}</strong> <Sentence text={withoutHash(line)} />
                 <p class="detail">
-                  <Time at={line.at} /> event {line.number}, authenticated by {line.method.replace("_", " ")}{" "}
-                  <Id of={line.signingHash} length={12} />
+                  <Time at={line.at} />
                 </p>
               </li>
             ))}
           </ol>
-          {!hasEnded(found) && proof}
-          <CommandLine
-            command={shell`bowline approvals instances ${found.id}`}
-            url={address("approvals/workflow-instances/{id}", { id: found.id })}
-            headers={who.headers}
-          />
+          {hasEnded(found) && <Proof who={who} found={found} />}
+          <Details who={who} found={found} trail={trail} />
         </div>
       </div>
     );
@@ -192,49 +190,11 @@ function useDataEditor({ who, found, onEdited }: Props & Editing) {
   return { editor, saveEdits };
 }
 
-function Documents({ who, found, onEdited }: Props & Editing) {
-  const { id } = found;
-  const [error, setError] = useState<unknown>(undefined);
-  const add = (file?: File) => {
-    setError(undefined);
-    if (file) post("approvals/workflow-instances/{id}/documents", { id, name: file.name }, file, who).then(onEdited, setError);
-  };
-  return (
-    <>
-      <Table
-        caption="Documents"
-        rows={Object.entries(found.documents)}
-        empty="No documents."
-        columns={{
-          Name: ([name]) => name,
-          Size: ([, one]) => `${count(one.bytes)} bytes`,
-          "SHA-256": ([, one]) => <Id of={one.sha256} length={16} />,
-          Actions: ([name, { sha256 }]) => (
-            <Action
-              text="Download"
-              run={async () =>
-                save(await getBytes("approvals/workflow-instances/{id}/documents/{sha256}", { id, sha256 }, who), name)
-              }
-            />
-          ),
-        }}
-      />
-      {found.permissions.attach && (
-        <form class="fields">
-          <label>
-            <span>Add a document or replace one with the same name. This resets existing votes.</span>
-            <input type="file" onChange={(event) => add(event.currentTarget.files?.[0])} />
-          </label>
-        </form>
-      )}
-      {error !== undefined && <Problem error={error} />}
-    </>
-  );
-}
+const proofFileName = (id: string): string => `approval-${id}.json`;
 
 /** The proof of every step, checked here, or saved for a person who does not trust the node. */
 function Proof({ who, found: { id } }: Props) {
-  const name = `approval-${id}.json`;
+  const name = proofFileName(id);
   const take = async () => {
     // The first request commits events that no commitment covers yet.
     await post("approvals/compliance-proofs/instance/{id}", { id }, undefined, who);
@@ -242,15 +202,58 @@ function Proof({ who, found: { id } }: Props) {
   };
   return (
     <>
-      <p>One file proves every step. An auditor can check it without an account, under "Verify files" or offline:</p>
-      <Copyable text={shell`bowline verify approval ${name}`} />
-      <p>
-        The auditor also needs the sequencer's public key, which is on <Link to="home">Home</Link>. Send it separately from the
-        file.
-      </p>
+      <h2>Proof</h2>
+      <p>One file proves every step. An auditor can check it without an account.</p>
       <CheckHere run={async (show) => checkFiles([await take()], await trustedWith({}), show)}>
         <Action text="Download proof" run={async () => save(await take(), name)} />
       </CheckHere>
     </>
+  );
+}
+
+/** IDs, hashes and commands, which an approver does not need. */
+function Details({ who, found, trail }: Props & { trail: ApprovalSchema["TrailLine"][] }) {
+  const { id, documents } = found;
+  return (
+    <details>
+      <summary>Details</summary>
+      <Facts
+        of={{
+          Workflow: `${found.workflowName} version ${found.workflowVersion}`,
+          "Request ID": <Id of={id} />,
+          "Data hash": <Id of={found.dataHash} length={12} />,
+        }}
+      />
+      <Folded summary="Data as JSON">
+        <Json value={found.data} name="data" />
+      </Folded>
+      <Table
+        caption="Document hashes"
+        rows={Object.entries(documents)}
+        empty="No documents."
+        columns={{ Document: ([name]) => name, "SHA-256": ([, { sha256 }]) => <Id of={sha256} length={16} /> }}
+      />
+      <Table
+        caption="Signed events"
+        rows={trail}
+        columns={{
+          Event: (line) => line.number,
+          Step: (line) => <Sentence text={`${actorName(line)} ${line.told}`} />,
+          "Authenticated by": (line) => line.method.replace("_", " "),
+          "Signing hash": (line) => <Id of={line.signingHash} length={12} />,
+        }}
+      />
+      {!hasEnded(found) && <Proof who={who} found={found} />}
+      <p>
+        To check the proof offline, an auditor also needs the sequencer's public key, which operators find under System,
+        Configuration. Send it separately from the file.
+      </p>
+      <Copyable text={shell`bowline verify approval ${proofFileName(id)}`} />
+      <CommandLine
+        command={shell`bowline approvals instances ${id}`}
+        url={address("approvals/workflow-instances/{id}", { id })}
+        headers={who.headers}
+      />
+    </details>
   );
 }

@@ -21,6 +21,10 @@ use crate::site::{TestSite, until};
 /// The bytes of the document of a request.
 const OFFER: &str = "a printer for 700";
 
+/// Unfolds the form for one's own delegation.
+const OPEN_DELEGATION: &str = "[...document.querySelectorAll('main summary')]
+    .find((one) => one.textContent === 'Out-of-office delegation').click()";
+
 /// Requests something, and submits it; the approval's id.
 async fn requested(who: &Api, workflow: &Value, title: &str) -> String {
     let wish = json!({ "workflowId": workflow, "title": title, "data": { "why": HOSTILE } });
@@ -71,7 +75,7 @@ pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
     browser.until("document.querySelector('.verdict').innerText.startsWith('Internally consistent')").await;
 
     browser.open("#/approvals", "Approvals").await;
-    browser.run("document.querySelector('main details').open = true").await;
+    browser.run(OPEN_DELEGATION).await;
     browser.until("document.querySelector('[name=until]') !== null").await;
     browser.write("userId", eve.as_str().unwrap()).await;
     browser.write("until", "2999-01-01T00:00").await;
@@ -192,7 +196,7 @@ async fn sent_back(browser: &mut Browser, provider: &mut Provider, page: &str) -
     browser.go(page).await;
     browser.until_headed("Sign in as a person").await;
     browser.run(STAY).await;
-    browser.press("Go to the provider").await;
+    browser.press("Sign in with your work account").await;
     browser.until("globalThis.wanted !== undefined").await;
     let wanted = browser.run("globalThis.wanted").await;
     let back = provider.browse(wanted.as_str().unwrap()).await;
