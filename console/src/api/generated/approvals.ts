@@ -1531,7 +1531,9 @@ export interface components {
     };
     PeopleImport: {
       created: string[];
+      deactivated: string[];
       ignoredColumns: string[];
+      promoted: string[];
       remaining: number;
       unchanged: number;
       updated: string[];

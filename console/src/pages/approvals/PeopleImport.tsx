@@ -110,6 +110,8 @@ function Preview({ who, name, bytes, report }: { who: Actor; name: string; bytes
         of={{
           [`To add (${count(report.created.length)})`]: loginsOf(report.created),
           [`To update (${count(report.updated.length)})`]: loginsOf(report.updated),
+          "To become administrators": report.promoted.length > 0 && loginsOf(report.promoted),
+          "To deactivate": report.deactivated.length > 0 && loginsOf(report.deactivated),
           Unchanged: count(report.unchanged),
           "Ignored columns": report.ignoredColumns.join(", "),
         }}

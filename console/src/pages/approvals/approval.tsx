@@ -11,6 +11,7 @@ import { CheckHere } from "../../ui/Check";
 import { shell } from "../../ui/format";
 import { Action, Form, requireValid, valuesOf } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
+import { StoryLink } from "../../ui/Story";
 import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { checkFiles } from "../../verify/evidence";
 import { trustedWith } from "../../verify/pins";
@@ -120,6 +121,7 @@ export const approval = actorPage({
               ),
             }}
           />
+          <StoryLink id={found.id} tenant={who.organization} />
           <h2>Data</h2>
           <Summary found={found} />
           {found.permissions.edit && editor}

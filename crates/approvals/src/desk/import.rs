@@ -34,11 +34,15 @@ pub struct PeopleImport {
     pub created: Vec<String>,
     /// The logins of people who change.
     pub updated: Vec<String>,
+    /// Those of both lists who gain the role `ADMIN`.
+    pub promoted: Vec<String>,
+    /// Those of `updated` who are deactivated.
+    pub deactivated: Vec<String>,
     /// The number of other rows, including those of inactive people who were never added.
     pub unchanged: usize,
     /// The headings that have no meaning.
     pub ignored_columns: Vec<String>,
-    /// The number of those changes that are not written yet. Send the file again until it is 0. A dry run reports 0.
+    /// The number of writes that are left. Send the file again until it is 0. A dry run reports 0.
     pub remaining: usize,
 }
 
@@ -128,6 +132,13 @@ impl Desk {
                 .map_err(|problem| problems.push(problem))
                 .unwrap_or_default();
             let has_new_profile = stored.is_none_or(|person| differs(&row, person));
+            let had_admin_role = stored.is_some_and(|person| person.roles.contains(ADMIN));
+            if !had_admin_role && row.roles.as_ref().is_some_and(|roles| roles.contains(ADMIN)) {
+                report.promoted.push(row.login.clone());
+            }
+            if row.is_active == Some(false) && stored.is_some_and(|person| person.is_active) {
+                report.deactivated.push(row.login.clone());
+            }
             match stored {
                 None => report.created.push(row.login.clone()),
                 Some(_) if has_new_profile || manager.is_some() => report.updated.push(row.login.clone()),
@@ -173,11 +184,12 @@ impl Desk {
         found.into_iter().map(|problem| row.problem(&problem.path, problem.message)).collect()
     }
 
-    /// Returns the number of changes that are left. Managers come last, when all of them exist and are active.
+    /// Returns the number of writes that are left. Managers come last, when all of them exist and are active.
     async fn write_import(&self, by: &Caller, changes: Vec<Change>) -> Result<usize, Refusal> {
         let mut created = HashMap::new();
-        let (deadline, mut remaining) = (Instant::now() + WRITE_TIME_MAX, changes.len());
-        for Change { row, stored, manager, .. } in changes.iter().filter(|change| change.has_new_profile) {
+        let (deadline, mut remaining): (_, usize) =
+            (Instant::now() + WRITE_TIME_MAX, changes.iter().map(Change::write_count).sum());
+        for Change { row, stored, .. } in changes.iter().filter(|change| change.has_new_profile) {
             let RosterRow { login, name, roles, is_active, email, department, .. } = row.clone();
             let affiliation = AffiliationChange { manager_id: None, department, email };
             if let Some(person) = stored {
@@ -200,7 +212,7 @@ impl Desk {
                     self.add_affiliated_person(by, new, affiliation).await?,
                 );
             }
-            remaining -= usize::from(manager.is_none());
+            remaining -= 1;
             if Instant::now() >= deadline {
                 return Ok(remaining);
             }
@@ -223,6 +235,12 @@ impl Desk {
             }
         }
         Ok(remaining)
+    }
+}
+
+impl Change {
+    fn write_count(&self) -> usize {
+        usize::from(self.has_new_profile) + usize::from(self.manager.is_some())
     }
 }
 

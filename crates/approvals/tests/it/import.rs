@@ -52,4 +52,6 @@ pub(crate) async fn only_a_valid_file_changes_people(database: Arc<TestDatabase>
         ["ann"],
         "an empty cell clears its value"
     );
+    let last = import("login,roles,active\nann,admin,yes\nboss,,no").await.unwrap();
+    assert_eq!([last.promoted, last.deactivated], [["ann"], ["boss"]]);
 }

@@ -40,7 +40,7 @@ pub(super) async fn run(
     let mut report: PeopleImport =
         data_of(&listener.client(context)?.text(&call).await.inspect_err(list_problems)?)?;
     while report.remaining > 0 {
-        output::talk(&format!("{} changes remain", report.remaining));
+        output::talk(&format!("{} writes remain", report.remaining));
         let next = listener.fetch::<PeopleImport>(context, &call).await;
         report.remaining =
             next.map_err(|failure| failure.next("run the command again to continue the import"))?.remaining;
@@ -51,7 +51,12 @@ pub(super) async fn run(
         return Ok(Exit::Done);
     }
     let would = if dry_run { "would be " } else { "" };
-    for (change, logins) in [("created", &report.created), ("updated", &report.updated)] {
+    for (change, logins) in [
+        ("created", &report.created),
+        ("updated", &report.updated),
+        ("made an administrator", &report.promoted),
+        ("deactivated", &report.deactivated),
+    ] {
         logins.iter().try_for_each(|login| {
             output::line(&format!("{}: {would}{change}", output::shown(login, usize::MAX)))
         })?;
