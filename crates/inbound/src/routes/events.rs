@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use bowline_http::{Access, ApiError, Data, Guest, PathParams, RawBody, data};
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
-use bowline_store::{AppendOutcome, StoreError};
+use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
 use bowline_types::{Code, EventId};
 use bowline_ves::{Envelope, Rejection, SecretKey, sign_envelope};
 use serde::Serialize;
@@ -147,14 +147,26 @@ async fn find_duplicate(
     line: &Handle,
     source: &Source,
     event_id: EventId,
-) -> Result<Option<InboundReceipt>, StoreError> {
+) -> Result<Option<InboundReceipt>, ApiError> {
     let event = line.store.event(source.stream, event_id).await?;
-    let own = event.filter(|event| event.envelope.source_agent_id == source.agent_id());
-    Ok(own.map(|event| InboundReceipt {
-        event_id,
-        sequence_number: event.receipt.sequence_number,
-        is_duplicate: true,
-    }))
+    let Some(own) = event.filter(|event| event.envelope.source_agent_id == source.agent_id()) else {
+        return Ok(None);
+    };
+    if matches!(line.store.engine(), Engine::Postgres(_)) && !own.envelope.payload.is_removed() {
+        replay(line, own.envelope).await?;
+    }
+    Ok(Some(InboundReceipt { event_id, sequence_number: own.receipt.sequence_number, is_duplicate: true }))
+}
+
+/// A stored event may not be on the standby yet. Replaying it waits for that, unless its key has ended since.
+async fn replay(line: &Handle, stored: Envelope) -> Result<(), ApiError> {
+    let verdicts = line.verifier.verify(vec![stored]).await?;
+    let events = verdicts.judged.into_iter().flatten().collect();
+    match line.appender.append(VerifiedBatch { events, keys_epoch: verdicts.keys_epoch }).await {
+        Ok(_) => Ok(()),
+        Err(AppendError::Store(error)) => Err(error.into()),
+        Err(error) => Err(ApiError::new(error.code(), error.to_string())),
+    }
 }
 
 fn check_size(access: &Access, bytes: usize) -> Result<(), ApiError> {
