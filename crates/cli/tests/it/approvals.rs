@@ -226,12 +226,14 @@ async fn nobody_else_writes_there(node: &Node, office: &Office) {
 }
 
 /// Paths that need no credential: those by which people sign in, health and metrics.
-const PUBLIC: [&str; 13] = [
+const PUBLIC: [&str; 15] = [
     "/api/v1/auth/accept",
     "/api/v1/auth/login",
     "/api/v1/auth/nonce",
     "/api/v1/auth/openid",
     "/api/v1/auth/openid/finish",
+    "/api/v1/auth/passkey",
+    "/api/v1/auth/passkey/challenge",
     "/api/v1/auth/wallet",
     "/api/v1/health",
     "/api/v1/health/live",

@@ -22,7 +22,7 @@ fn every_schema_that_is_named_is_there() {
 }
 
 /// The gateway's own paths: what a node serves that was built without parts.
-const PATHS_OF_THE_LINE: [&str; 67] = [
+const PATHS_OF_THE_LINE: [&str; 68] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",
@@ -49,6 +49,7 @@ const PATHS_OF_THE_LINE: [&str; 67] = [
     "/api/v1/rewinds",
     "/api/v1/rewinds/accept",
     "/api/v1/schemas",
+    "/api/v1/schemas/check",
     "/api/v1/schemas/event-type/{event_type}",
     "/api/v1/schemas/event-type/{event_type}/latest",
     "/api/v1/schemas/validate",
