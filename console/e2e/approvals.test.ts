@@ -61,7 +61,7 @@ async function confirm(verb: string): Promise<void> {
 
 async function signInAs(login: string, organization?: string): Promise<void> {
   await open(page, "person");
-  await page.getByLabel("Name", { exact: true }).fill(login);
+  await page.getByLabel("Login", { exact: true }).fill(login);
   await page.getByLabel("Password").fill(PASSWORD);
   await button(page, "Sign in as a person").click();
   if (organization) await button(page, organization).click();

@@ -101,7 +101,7 @@ export function heading(page: Page, name: string): Promise<void> {
 }
 
 export async function enterPassword(page: Page, login: string): Promise<void> {
-  await page.getByLabel("Name", { exact: true }).fill(login);
+  await page.getByLabel("Login", { exact: true }).fill(login);
   await page.getByLabel("Password").fill(PASSWORD);
   await button(page, "Sign in as a person").click();
 }

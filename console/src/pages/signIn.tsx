@@ -148,7 +148,7 @@ function AsPerson({ done }: Done) {
   return (
     <>
       <Form stacked label="As a person" actions={{ "Sign in as a person": byPassword }}>
-        <Field label="Name" name="login" required autoComplete="username" />
+        <Field label="Login" name="login" required autoComplete="username" />
         <Field label="Password" name="password" type="password" required autoComplete="current-password" />
       </Form>
       <div class="actions">

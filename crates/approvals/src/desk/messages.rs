@@ -54,7 +54,7 @@ struct Reader {
 impl Reader {
     fn is_told(&self, news: &News) -> bool {
         let own = of_person(self.caller.actor.id);
-        if news.notice.kind == NoticeKind::Account {
+        if news.notice.kind.is_personal() {
             return news.audience.contains(&own);
         }
         let is_meant = match news.notice.topic {
@@ -216,7 +216,7 @@ impl Desk {
     ) -> Result<Vec<News>, StoreError> {
         let causes = news.iter().filter(|news| news.may_block).cloned();
         let (of_people, of_requests): (Vec<_>, Vec<_>) =
-            causes.partition(|news| news.notice.kind == NoticeKind::Account);
+            causes.partition(|news| news.notice.kind.is_personal());
         let mut blocked = Vec::new();
         if let Some(cause) = of_people.last() {
             let (listing, filter) = (
@@ -285,7 +285,7 @@ impl Desk {
                         || request.is_some_and(|request| caller.is_awaited_at(request))
                 }
                 NoticeKind::Update => request.is_some(),
-                NoticeKind::Account => true,
+                NoticeKind::Account | NoticeKind::Security => true,
             }
         });
         if digest.notices.is_empty() {

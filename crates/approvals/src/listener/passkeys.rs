@@ -64,6 +64,7 @@ struct PasskeySignInChallenge {
 #[utoipa::path(post, path = "/passkey/challenge", operation_id = "begin_passkey_sign_in", tag = "sign-in", security(()),
     request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 200, description = "The challenge", body = Done<PasskeySignInChallenge>),
+    (status = 400, description = "`VALIDATION_ERROR`: the request has a member or a parameter"),
     (status = 409, description = "`PASSKEYS_UNAVAILABLE`: `approvals.public_url` is not set")))]
 async fn begin_sign_in(State(desk): State<Desk>, _: NoMembers) -> Answer<PasskeySignInChallenge> {
     Ok(done(PasskeySignInChallenge { rp_id: desk.relying_party()?.id, challenge: desk.sign_in_challenge()? }))

@@ -42,7 +42,7 @@ impl Digest {
     /// Adds a notice, in the place of an earlier one about the same approval.
     pub(crate) fn add(&mut self, notice: Notice) {
         self.notices.retain(|known| known.approval_id != notice.approval_id);
-        if notice.kind == NoticeKind::Account {
+        if notice.kind.is_personal() {
             // A flood of requests must not hide a reset of passkeys.
             self.notices.insert(0, notice);
         } else {
@@ -54,8 +54,11 @@ impl Digest {
 
     /// The time for its message: now, or at the end of the pause after the last one.
     pub(crate) fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let rested =
-            self.sent_at.map(|sent| Timestamp::from_micros(sent.micros().saturating_add(PAUSE_MICROS)));
+        let is_urgent = self.notices.iter().any(|notice| notice.kind == NoticeKind::Security);
+        let rested = self
+            .sent_at
+            .filter(|_| !is_urgent)
+            .map(|sent| Timestamp::from_micros(sent.micros().saturating_add(PAUSE_MICROS)));
         (!self.notices.is_empty()).then(|| rested.map_or(now, |rested| rested.max(now)))
     }
 
@@ -71,7 +74,7 @@ impl Digest {
         let (mut lines, mut approvals, inbox) = (Vec::new(), Vec::new(), link("approvals?".to_owned()));
         for notice in &self.notices {
             lines.push(format!("- {}.", notice.told));
-            if notice.kind == NoticeKind::Account {
+            if notice.kind.is_personal() {
                 continue;
             }
             let (id, request) =

@@ -28,7 +28,7 @@ pub(crate) struct Notice {
     /// The number of the event that caused it, in the organization's stream.
     pub(crate) number: u64,
     pub(crate) event_id: EventId,
-    /// For [`NoticeKind::Account`], the event's ID.
+    /// For a notice about a person, the event's ID.
     pub(crate) approval_id: Uuid,
     pub(crate) topic: Topic,
     /// The event, in words.
@@ -48,6 +48,15 @@ pub(crate) enum NoticeKind {
     Update,
     /// Always, whichever topics the person chose.
     Account,
+    /// Like `Account`, and without waiting for the end of the pause between messages.
+    Security,
+}
+
+impl NoticeKind {
+    /// Whether it concerns a person instead of a request.
+    pub(crate) fn is_personal(self) -> bool {
+        matches!(self, Self::Account | Self::Security)
+    }
 }
 
 /// A notice with the people that it is for.
@@ -128,6 +137,10 @@ impl News {
     pub(crate) fn of_person(event: &StoredEvent) -> Option<Self> {
         let text = (event.envelope.entity_type == PERSON).then(|| event.envelope.payload.text())?;
         let PersonRecord { actor, person, deed, details } = parse_foreign(text.as_bytes()).ok()?;
+        let kind = match deed {
+            Deed::StoodInFor { .. } | Deed::Changed { .. } => NoticeKind::Account,
+            _ => NoticeKind::Security,
+        };
         let (reader, told) = match &deed {
             Deed::StoodInFor { by, until } => {
                 let from = details.from.map(|from| format!(" from {}", minute(from))).unwrap_or_default();
@@ -160,14 +173,8 @@ impl News {
             _ => return None,
         };
         let (number, event_id) = (event.receipt.sequence_number, event.envelope.event_id);
-        let notice = Notice {
-            number,
-            event_id,
-            approval_id: event_id.uuid(),
-            topic: Topic::Waiting,
-            told,
-            kind: NoticeKind::Account,
-        };
+        let notice =
+            Notice { number, event_id, approval_id: event_id.uuid(), topic: Topic::Waiting, told, kind };
         // Whoever has the password acts as the person, so the person is notified of their own changes too.
         Some(Self {
             notice,

@@ -72,7 +72,9 @@ impl Table {
         if expected == 0 {
             self.headings = cells;
         } else if found < expected || cells.len() > expected {
-            return Err(format!("row {number} has {found} cells, but there are {expected} headings"));
+            return Err(format!(
+                "row {number} has {found} cells, but the first row, which must have the headings, has {expected}"
+            ));
         } else {
             cells.resize(expected, String::new());
             self.rows.push((number, cells));

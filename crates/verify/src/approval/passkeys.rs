@@ -12,7 +12,7 @@ use crate::{Error, ErrorCode, Policy};
 /// The passkeys of one approval's decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct PasskeyEvidence {
-    /// Who decided, and with which passkey.
+    /// Who decided when, and with which passkey.
     decisions: Vec<(String, Option<Hash>)>,
     pub(super) warnings: Vec<String>,
 }
@@ -27,8 +27,10 @@ impl PasskeyEvidence {
     ) -> Result<(), String> {
         let name = &record.actor.name;
         if before.is_decision(record.actor.id, &record.action) {
-            self.decisions
-                .push((name.clone(), record.passkey.as_ref().and_then(|passkey| passkey.fingerprint())));
+            self.decisions.push((
+                format!("{name} at {}", receipt.sequenced_at),
+                record.passkey.as_ref().and_then(|passkey| passkey.fingerprint()),
+            ));
         }
         let Some(passkey) = &record.passkey else { return Ok(()) };
         if passkey.organization != receipt.stream.tenant_id {

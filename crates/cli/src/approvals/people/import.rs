@@ -45,7 +45,9 @@ pub(super) async fn run(
         report.remaining =
             next.map_err(|failure| failure.next("run the command again to continue the import"))?.remaining;
     }
-    warn_without_sender(context, listener).await;
+    if !dry_run {
+        warn_without_sender(context, listener).await;
+    }
     if context.is_json() {
         output::line(&json!({ "success": true, "data": report }).to_string())?;
         return Ok(Exit::Done);
