@@ -187,6 +187,11 @@ def fail_over(site):
     commit_mode(site.database, "local")
     site.database.run("pg_ctl", site.database.primary, "promote", "-w")
     wait_for_halt(site)
+    # A node also closes its gate while it checks. The halt survives a crash once the loss is stored.
+    until(
+        "the loss to be listed",
+        lambda: site.cli("rewind", "status", exits=(0, 1))["losses"],
+    )
 
 
 def wait_for_halt(site):
