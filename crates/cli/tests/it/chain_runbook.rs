@@ -324,7 +324,7 @@ pub(crate) async fn the_logs_patterns_are_found_under_their_faults(site: Arc<Tes
     let nonce = wallet.next_nonce().await;
     let refused = wallet.submit(&wallet.sign_with(nonce, gas_limit + 1, endless)).await.unwrap_err();
     assert_eq!(refused["code"], -33_008, "{refused}");
-    until(async || is_logged("WARN.*above the limit").await).await;
+    until(async || is_logged("WARN.*gas exceeds the limit").await).await;
 
     // These wait for the one before them.
     for later in 1..=3 {

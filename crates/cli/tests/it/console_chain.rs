@@ -50,5 +50,9 @@ pub(crate) async fn a_contract_is_looked_at_and_tried_out(site: Arc<TestSite>) {
     // The node hosts no agents, and a search does not ask it for them.
     browser.open("#/find?text=nothing-of-it", "Search").await;
     browser.until_told("No results for nothing-of-it").await;
-    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+    // A direct call belongs to no story, and the browser logs the lookup's 404.
+    let lookup = format!("/api/v1/stories/{}", called["hash"].as_str().unwrap());
+    let is_lookup = |text: &str| text.contains("status of 404") && text.ends_with(&lookup);
+    let faults = browser.call("faults", json!({})).await;
+    assert!(faults.as_array().unwrap().iter().all(|fault| is_lookup(fault.as_str().unwrap())), "{faults}");
 }

@@ -66,4 +66,12 @@ const binary = cloudEvent(HTTP.binary, "/a")(secret);
 assert.ok((await post("cloudevents", binary, 200)).is_duplicate, "the mode does not identify an event");
 await post("unknown", binary, 401);
 await post("cloudevents", { ...binary, headers: { ...binary.headers, "ce-specversion": "0.3" } }, 400);
-await post("cloudevents", { ...binary, body: " ".repeat(25 * 2 ** 20 + 1) }, 413);
+// The node responds and closes before the body is sent, so the client may see its failed write first.
+for (let attempt = 1; ; attempt++) {
+  try {
+    await post("cloudevents", { ...binary, body: " ".repeat(25 * 2 ** 20 + 1) }, 413);
+    break;
+  } catch (error) {
+    if (attempt === 10 || !["EPIPE", "ECONNRESET"].includes(error.cause?.code)) throw error;
+  }
+}
