@@ -16,11 +16,7 @@ pub fn parse_yaml(text: &str) -> Result<Definition, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("a template is limited to {BYTES_MAX} bytes"));
     }
-    let options = serde_saphyr::options! {
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        with_snippet: false,
-        budget: serde_saphyr::budget! { max_nodes: NODES_MAX, max_total_scalar_bytes: BYTES_MAX },
-    };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())
+    let mut budget = serde_saphyr::Budget::default();
+    (budget.max_nodes, budget.max_total_scalar_bytes) = (NODES_MAX, BYTES_MAX);
+    bowline_files::parse_yaml(text, budget)
 }

@@ -26,6 +26,7 @@ mod variables;
 mod workflows;
 
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use bowline_files::Document;
 use bowline_gateway::responses::QuotaDemand;
@@ -104,19 +105,25 @@ impl Plan {
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
-    let mut content = Document::read(&options.file)?.value()?;
-    let variables =
-        Variables::expand(&mut content, &|name| std::env::var(name).ok()).map_err(Failure::usage)?;
-    Box::pin(apply(context, &options, content, &variables)).await.map_err(|failure| Failure {
+    let document = Rc::new(Document::read(&options.file)?);
+    let mut content = document.value()?;
+    let variables = Variables::expand(&mut content, &|name| std::env::var(name).ok())
+        .map_err(|problem| Failure::usage(document.locate(&problem)))?;
+    Box::pin(apply(context, &options, (content, &document), &variables)).await.map_err(|failure| Failure {
         cause: variables.redact(&failure.cause),
         next: failure.next.as_deref().map(|next| variables.redact(next)),
         ..failure
     })
 }
 
-async fn apply(context: &Context, options: &Options, mut content: Value, variables: &Variables) -> Outcome {
+async fn apply(
+    context: &Context,
+    options: &Options,
+    (mut content, document): (Value, &Rc<Document>),
+    variables: &Variables,
+) -> Outcome {
     let identity = inventory::identity(file::take_id(&mut content)?, &options.file);
-    let resources = file::resources(content, &options.file)?;
+    let resources = file::resources(content, document, &options.file)?;
     let api = Api::connect(context, options).await?;
     let mut inventory = Inventory::load(&api, identity, options.prune).await?;
     let mut orphans = match inventory.orphans(&api, &resources).await {

@@ -10,7 +10,14 @@ use bowline_types::{LiteralValue, describe_mismatch};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::exact::{self, UniqueKeys};
 use crate::{position, read_text};
+
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The estimated memory of a document's values.
+const TREE_BYTES_MAX: usize = 64 << 20;
+/// Each search parses the document again.
+const FIELDS_SEARCHED_MAX: usize = 16;
 
 /// The syntax of a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,27 +93,21 @@ impl Document {
     /// The content. An empty YAML file is null.
     ///
     /// # Errors
-    /// The syntax is invalid.
+    /// The syntax is invalid, the file is too large, or a value cannot be read as it is written.
     pub fn value(&self) -> Result<Value, FileError> {
-        let options = serde_saphyr::options! {
-            strict_booleans: !self.has_legacy_scalars,
-            leading_zero_numbers_as_strings: !self.has_legacy_scalars,
-            with_snippet: false,
-        };
+        self.check_size()?;
         let parsed = match self.format {
-            Format::Json => {
+            Format::Json => self.check_json().and_then(|()| {
+                exact::json_numbers(&self.text)?;
                 serde_json::from_str(&self.text).map_err(|error| format!("invalid JSON: {error}"))
-            }
-            Format::Yaml if self.text.trim().is_empty() => return Ok(Value::Null),
-            Format::Yaml => serde_saphyr::from_str_with_options(&self.text, options).map_err(|error| {
-                format!("invalid YAML: {}", error.render_with_formatter(&serde_saphyr::UserMessageFormatter))
             }),
-            Format::Toml => toml::from_str(&self.text).map_err(|error| {
-                format!(
-                    "invalid TOML: {}{}",
-                    error.message(),
-                    at(position::of_toml_error(&self.text, &error))
-                )
+            Format::Yaml => yaml(&self.text, self.has_legacy_scalars, serde_saphyr::Budget::default())
+                .map(|content| content.unwrap_or(LiteralValue(Value::Null))),
+            Format::Toml => exact::toml(&self.text).and_then(|()| {
+                toml::from_str(&self.text).map_err(|error| {
+                    let line = position::of_toml_error(&self.text, &error);
+                    format!("invalid TOML: {}{}", error.message(), at(line))
+                })
             }),
         };
         parsed.map(|LiteralValue(value)| value).map_err(|problem| {
@@ -126,6 +127,8 @@ impl Document {
     /// The syntax is invalid.
     pub fn json(&self) -> Result<String, FileError> {
         if self.format != Format::Toml && serde_json::from_str::<serde::de::IgnoredAny>(&self.text).is_ok() {
+            self.check_size()?;
+            self.check_json().map_err(|problem| self.error(problem))?;
             return Ok(self.text.clone());
         }
         Ok(self.value()?.to_string())
@@ -151,13 +154,19 @@ impl Document {
 
     /// Appends the file and the line of the first field that `message` names as `` `name` ``, `name:`, `a.b[0]` or `/a/b/0:`.
     pub fn locate(&self, message: &str) -> String {
-        let mut fields = message.split_whitespace().filter(|word| word.contains(['`', ':', '.', '[', '_']));
+        self.locate_within("", message)
+    }
+
+    /// Like [`Self::locate`], for a message about the value at `parent`, whose own line is the fallback.
+    pub fn locate_within(&self, parent: &str, message: &str) -> String {
+        let fields = message.split_whitespace().filter(|word| word.contains(['`', ':', '.', '[', '_']));
         let file = self.path.display().to_string();
-        let line = fields.find_map(|word| {
-            Some(word.trim_matches(['`', ':', ';', ',', '(', ')'])).filter(|word| *word != file).and_then(
-                |word| self.line_of(word).or_else(|| self.line_of(&position::path_of_pointer(word)?)),
-            )
+        let fields = fields.map(|word| word.trim_matches(['`', ':', ';', ',', '(', ')']));
+        let line = fields.filter(|word| *word != file).take(FIELDS_SEARCHED_MAX).find_map(|word| {
+            self.line_within(parent, word)
+                .or_else(|| self.line_within(parent, &position::path_of_pointer(word)?))
         });
+        let line = line.or_else(|| self.line_of(parent));
         match line {
             Some(line) if message.contains(&file) => format!("{message} (line {line})"),
             Some(line) => format!("{message} ({file}, line {line})"),
@@ -173,13 +182,72 @@ impl Document {
 
     /// The line of a field such as `actions[0].url`, or of its nearest parent that is in the file.
     fn line_of(&self, field: &str) -> Option<usize> {
+        self.line_within("", field)
+    }
+
+    fn line_within(&self, parent: &str, field: &str) -> Option<usize> {
         let mut ancestors =
             std::iter::successors(Some(field), |field| Some(field.rsplit_once(['.', '['])?.0));
-        ancestors.find_map(|field| position::line_of(&self.text, self.format, field))
+        ancestors.find_map(|field| match parent {
+            _ if field.is_empty() => None,
+            "" => position::line_of(&self.text, self.format, field),
+            parent => position::line_of(&self.text, self.format, &format!("{parent}.{field}")),
+        })
+    }
+
+    fn check_size(&self) -> Result<(), FileError> {
+        if self.text.len() > DOCUMENT_BYTES_MAX {
+            return Err(self.error(format!("a document is limited to {} MiB", DOCUMENT_BYTES_MAX >> 20)));
+        }
+        if bowline_types::json_tree_bytes(self.text.as_bytes()) > TREE_BYTES_MAX {
+            let limit = TREE_BYTES_MAX >> 20;
+            return Err(
+                self.error(format!("it has too many values; they are limited to {limit} MiB of memory"))
+            );
+        }
+        Ok(())
+    }
+
+    fn check_json(&self) -> Result<(), String> {
+        serde_json::from_str(&self.text)
+            .map(|UniqueKeys| ())
+            .map_err(|error| format!("invalid JSON: {error}"))
     }
 
     fn error(&self, problem: impl Display) -> FileError {
         FileError { path: self.path.clone(), problem: problem.to_string() }
+    }
+}
+
+/// Reads YAML from a request by the rules for files, within `budget`.
+///
+/// # Errors
+/// A description of the problem, with its line.
+pub fn parse_yaml<T: DeserializeOwned>(text: &str, budget: serde_saphyr::Budget) -> Result<T, String> {
+    yaml(text, false, budget)?.ok_or_else(|| "the document is empty".to_owned())
+}
+
+/// The only document in `text`. Empty ones, such as that after a final `---`, do not count.
+fn yaml<T: DeserializeOwned>(
+    text: &str,
+    has_legacy_scalars: bool,
+    budget: serde_saphyr::Budget,
+) -> Result<Option<T>, String> {
+    let options = serde_saphyr::options! {
+        strict_booleans: !has_legacy_scalars,
+        leading_zero_numbers_as_strings: !has_legacy_scalars,
+        reject_unsupported_tags: true,
+        with_snippet: false,
+        budget: Some(budget),
+    };
+    let text = exact::yaml(text, has_legacy_scalars)?;
+    let mut documents: Vec<T> =
+        serde_saphyr::from_str_multiple_with_options(&text, options).map_err(|error| {
+            format!("invalid YAML: {}", error.render_with_formatter(&serde_saphyr::UserMessageFormatter))
+        })?;
+    match documents.len() {
+        0 | 1 => Ok(documents.pop()),
+        count => Err(format!("it contains {count} YAML documents; merge them by removing `---`")),
     }
 }
 

@@ -6,11 +6,14 @@
 pub mod csv;
 mod document;
 mod environment;
+mod exact;
 mod json_lines;
 mod position;
 mod text;
+mod variables;
 
-pub use document::{Document, FileError, Format};
+pub use document::{Document, FileError, Format, parse_yaml};
 pub use environment::parse_environment;
 pub use json_lines::JsonLines;
 pub use text::{TEXT_BYTES_MAX, decode, decoding_reader, read_text};
+pub use variables::{OtherBraces, VariableError, expand_variables};

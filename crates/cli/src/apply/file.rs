@@ -3,7 +3,9 @@
 //! Unknown sections and repeated names are errors. Each kind's own module validates the definitions.
 
 use std::path::Path;
+use std::rc::Rc;
 
+use bowline_files::Document;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -31,6 +33,9 @@ pub(super) struct Resource {
     pub(super) kind: Kind,
     pub(super) name: String,
     pub(super) definition: Value,
+    /// Where `document` declares it, such as `triggers[0]`.
+    path: String,
+    document: Rc<Document>,
 }
 
 impl Kind {
@@ -93,12 +98,11 @@ impl Resource {
         serde_path_to_error::deserialize(&self.definition).map_err(|error| Failure::usage(error.to_string()))
     }
 
-    /// Adds the resource's name, and the state that the node is left in.
+    /// Adds the resource's name, the line of the field at fault, and the state that the node is left in.
     pub(super) fn failed(&self, failure: Failure, state: &str) -> Failure {
-        Failure {
-            cause: format!("{} {}: {}; {state}", self.kind.noun(), self.name, failure.cause),
-            ..failure
-        }
+        let cause = format!("{}; {state}", failure.cause);
+        let cause = self.document.locate_within(&self.path, &cause);
+        Failure { cause: format!("{} {}: {cause}", self.kind.noun(), self.name), ..failure }
     }
 }
 
@@ -116,12 +120,16 @@ pub(super) fn take_id(content: &mut Value) -> Result<Option<String>, Failure> {
     }
 }
 
-fn setting(definition: Value) -> Result<Option<Resource>, String> {
+fn setting(definition: Value, document: &Rc<Document>) -> Result<Option<Resource>, String> {
     match definition.as_object().map(serde_json::Map::len) {
         Some(0) => Ok(None),
-        Some(1) if definition[INLINE_CONTRACT_CALLS].is_boolean() => {
-            Ok(Some(Resource { kind: Kind::Setting, name: INLINE_CONTRACT_CALLS.to_owned(), definition }))
-        }
+        Some(1) if definition[INLINE_CONTRACT_CALLS].is_boolean() => Ok(Some(Resource {
+            kind: Kind::Setting,
+            name: INLINE_CONTRACT_CALLS.to_owned(),
+            definition,
+            path: Kind::Setting.plural(),
+            document: Rc::clone(document),
+        })),
         _ => Err(format!(
             "settings must be a mapping with only `{INLINE_CONTRACT_CALLS}`, which is true or false"
         )),
@@ -129,8 +137,14 @@ fn setting(definition: Value) -> Result<Option<Resource>, String> {
 }
 
 /// The resources in the order of writing, with module paths resolved against the file's folder.
-pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Failure> {
-    let invalid = |problem: String| Failure::usage(format!("cannot use {}: {problem}", file.display()));
+pub(super) fn resources(
+    content: Value,
+    document: &Rc<Document>,
+    file: &Path,
+) -> Result<Vec<Resource>, Failure> {
+    let invalid = |problem: String| {
+        Failure::usage(document.locate(&format!("cannot use {}: {problem}", file.display())))
+    };
     let expected = format!("expected the sections {}", Kind::ALL.map(Kind::plural).join(", "));
     let Value::Object(mut sections) = content else { return Err(invalid(expected)) };
     let mut resources: Vec<Resource> = Vec::new();
@@ -139,7 +153,7 @@ pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Fa
         let entries = match sections.remove(&section) {
             None | Some(Value::Null) => continue,
             Some(settings) if kind == Kind::Setting => {
-                resources.extend(setting(settings).map_err(invalid)?);
+                resources.extend(setting(settings, document).map_err(invalid)?);
                 continue;
             }
             Some(Value::Array(entries)) => entries,
@@ -163,7 +177,8 @@ pub(super) fn resources(content: Value, file: &Path) -> Result<Vec<Resource>, Fa
             if let (Some(folder), Some(module)) = (file.parent(), definition["module"].as_str()) {
                 definition["module"] = json!(folder.join(module).to_string_lossy());
             }
-            resources.push(Resource { kind, name, definition });
+            let path = format!("{section}[{index}]");
+            resources.push(Resource { kind, name, definition, path, document: Rc::clone(document) });
         }
     }
     // Inline calls are enabled only after the approvals that they would bypass are gone.

@@ -1,31 +1,34 @@
 //! Inserts environment variables into a file's strings, and keeps their values out of the output.
 //!
-//! Expansion follows parsing, so a value cannot change the file's structure. Every value counts as a secret.
+//! Every value counts as a secret. A short one, such as `dev`, is hidden only where it is a whole word and not the file's own text.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bowline_files::{OtherBraces, VariableError, expand_variables};
 use serde_json::Value;
+
+/// A value of this length does not occur inside another word by chance.
+const DISTINCT_BYTES_MIN: usize = 8;
 
 type Lookup = dyn Fn(&str) -> Option<String>;
 
 #[derive(Default)]
 pub(super) struct Variables {
-    /// Empty for a variable that is not set.
-    values: BTreeMap<String, String>,
+    /// What the output shows in place of each value and of each expanded string.
+    sources: BTreeMap<String, String>,
     /// The file's strings before expansion.
     literals: BTreeSet<String>,
+    unset: BTreeSet<String>,
 }
 
 impl Variables {
-    /// Replaces `${NAME}` with the variable, and `$${NAME}` with the text `${NAME}`.
     pub(super) fn expand(content: &mut Value, lookup: &Lookup) -> Result<Self, String> {
         let mut variables = Self::default();
-        variables.visit(content, lookup);
-        let missing = variables.values.iter().filter(|(_, value)| value.is_empty());
-        let missing: Vec<_> = missing.map(|(name, _)| name.as_str()).collect();
-        if !missing.is_empty() {
-            return Err(format!("environment variables are unset or empty: {}", missing.join(", ")));
+        variables.visit(content, "", lookup)?;
+        if !variables.unset.is_empty() {
+            let names = Vec::from_iter(variables.unset).join(", ");
+            return Err(format!("environment variables are unset or empty: {names}"));
         }
         Ok(variables)
     }
@@ -36,51 +39,76 @@ impl Variables {
 
     /// Replaces each variable's value with its name, also where an error message has escaped it.
     pub(super) fn redact(&self, text: &str) -> String {
-        let mut values: Vec<_> = self.values.iter().collect();
+        let mut replacements: Vec<(String, &str)> = Vec::new();
+        let is_revealing = |literal: &&String| self.sources.keys().any(|value| literal.contains(value));
+        let kept = self.literals.iter().filter(is_revealing).map(|literal| (literal, literal));
+        for (value, shown) in self.sources.iter().chain(kept) {
+            let quoted = format!("{value:?}");
+            replacements.push((quoted[1..quoted.len() - 1].to_owned(), shown));
+            replacements.push((value.clone(), shown));
+        }
         // One value may contain another.
-        values.sort_by_key(|(_, value)| Reverse(value.len()));
-        values.into_iter().fold(text.to_owned(), |text, (name, value)| {
-            let (reference, quoted) = (format!("${{{name}}}"), format!("{value:?}"));
-            let parts = text.split(&quoted[1..quoted.len() - 1]).map(|part| part.replace(value, &reference));
-            parts.collect::<Vec<_>>().join(&reference)
-        })
+        replacements.sort_by_key(|(value, _)| Reverse(value.len()));
+        let (mut redacted, mut at) = (String::new(), 0);
+        while let Some(next) = text[at..].chars().next() {
+            let found = replacements.iter().find(|(value, _)| occurs_at(text, at, value));
+            redacted.push_str(found.map_or(&text[at..at + next.len_utf8()], |(_, shown)| shown));
+            at += found.map_or(next.len_utf8(), |(value, _)| value.len());
+        }
+        redacted
     }
 
-    fn visit(&mut self, value: &mut Value, lookup: &Lookup) {
+    fn visit(&mut self, value: &mut Value, path: &str, lookup: &Lookup) -> Result<(), String> {
         match value {
             Value::String(text) => {
-                let expanded = self.expanded(text, lookup);
+                let expanded = self.expanded(text, lookup).map_err(|error| format!("{path}: {error}"))?;
                 self.literals.insert(std::mem::replace(text, expanded));
             }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.visit(item, lookup)),
-            Value::Object(members) => members.values_mut().for_each(|member| self.visit(member, lookup)),
-            _ => {}
-        }
-    }
-
-    fn expanded(&mut self, mut rest: &str, lookup: &Lookup) -> String {
-        let mut text = String::new();
-        while let Some((before, after)) = rest.split_once("${") {
-            text.push_str(before);
-            let end = after.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-            let (name, tail) = after.split_at(end.unwrap_or(after.len()));
-            rest = after;
-            match tail.strip_prefix('}').filter(|_| !name.is_empty()) {
-                // Not a variable, as in the template `${{ amount }}`.
-                None => text.push_str("${"),
-                Some(_) if before.ends_with('$') => text.push('{'),
-                Some(tail) => {
-                    let value = self
-                        .values
-                        .entry(name.to_owned())
-                        .or_insert_with(|| lookup(name).unwrap_or_default());
-                    text.push_str(value);
-                    rest = tail;
+            Value::Array(items) => {
+                for (index, item) in items.iter_mut().enumerate() {
+                    self.visit(item, &format!("{path}[{index}]"), lookup)?;
                 }
             }
+            Value::Object(members) => {
+                for (name, member) in members {
+                    self.visit(member, format!("{path}.{name}").trim_start_matches('.'), lookup)?;
+                }
+            }
+            _ => {}
         }
-        text + rest
+        Ok(())
     }
+
+    fn expanded(&mut self, text: &str, lookup: &Lookup) -> Result<String, VariableError> {
+        let mut is_secret = false;
+        loop {
+            let expanded = expand_variables(text, OtherBraces::Keep, &mut |name| {
+                let Some(value) = lookup(name).filter(|value| !value.is_empty()) else {
+                    return self.unset.contains(name).then(String::new);
+                };
+                is_secret = true;
+                self.sources.insert(value.clone(), format!("${{{name}}}"));
+                Some(value)
+            });
+            match expanded {
+                // The error names all unset variables at once.
+                Err(VariableError::Unset(name)) => drop(self.unset.insert(name)),
+                Ok(expanded) if is_secret => {
+                    self.sources.entry(expanded.clone()).or_insert_with(|| text.to_owned());
+                    return Ok(expanded);
+                }
+                other => return other,
+            }
+        }
+    }
+}
+
+fn occurs_at(text: &str, at: usize, value: &str) -> bool {
+    let (before, rest) = text.split_at(at);
+    rest.strip_prefix(value).is_some_and(|after| {
+        value.len() >= DISTINCT_BYTES_MIN
+            || !(before.ends_with(char::is_alphanumeric) || after.starts_with(char::is_alphanumeric))
+    })
 }
 
 #[cfg(test)]
@@ -98,5 +126,15 @@ mod tests {
         assert_eq!(variables.redact(&format!("{secret} {secret:?}")), "${A} \"${A}\"");
         let failure = Variables::expand(&mut json!("${A}${B}"), &|_| None).err().unwrap();
         assert!(failure.ends_with("A, B"), "{failure:?}");
+    }
+
+    #[test]
+    fn a_short_value_is_hidden_without_changing_other_words() {
+        let mut content = json!(["devices", "dev-tools", "${STAGE}1"]);
+        let variables = Variables::expand(&mut content, &|_| Some("dev".to_owned())).unwrap();
+        assert_eq!(
+            variables.redact("devices, dev-tools, developer, dev1, dev"),
+            "devices, dev-tools, developer, ${STAGE}1, ${STAGE}"
+        );
     }
 }

@@ -123,3 +123,74 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn hexadecimal_identifiers_stay_text() {
+    let address = "0x000000000000000000000000000000000000dEaD";
+    let text = format!("é: {address}\nlist: [0xa9059cbb, 0x01, 0x2105]\n{address}: 1\n---\n");
+    assert_eq!(
+        document("a.yaml", &text).value().unwrap(),
+        json!({"é": address, "list": ["0xa9059cbb", "0x01", 8453], address: 1})
+    );
+    let settings = document("a.yaml", &text).with_legacy_scalars().value().unwrap();
+    assert_eq!((&settings["é"], &settings["list"][0]), (&json!(address), &json!(0xa905_9cbb_u32)));
+}
+
+#[test]
+fn a_value_that_would_change_is_rejected_with_its_line() {
+    for (name, text, expected) in [
+        ("a.yaml", "a: 1\nwei: 123456789012345678901", "line 2 has more digits"),
+        ("a.yaml", "a: 1\nwei: [-9223372036854775809]", "line 2 has more digits"),
+        ("a.json", "{\"1\\\"\": 1,\n\"wei\": 100000000000000000000}", "line 2 has more digits"),
+        ("a.json", "[\n1234567890.123456789]", "line 2 has more digits"),
+        ("a.toml", "a = 1\nb = 0.12345678901234567891", "line 2 has more digits"),
+        (
+            "a.toml",
+            "[a]\nto = 0x000000000000000000000000000000000000dEaD",
+            "line 2 would be read as a number",
+        ),
+        ("a.toml", "a = 1\nb = [2027-01-01]", "line 2 is a date"),
+        ("a.toml", "a = 1\nb = inf", "line 2 is not a finite number"),
+        ("a.yaml", "a: 1\nb: !env TOKEN", "`!env`"),
+        ("a.json", "{\"a\": [{\"b\": 1,\n\"b\": 2}]}", "the key `b` is repeated at line 2"),
+        ("a.yaml", "a: 1\n---\nb: 1", "2 YAML documents"),
+    ] {
+        let problem = document(name, text).value().unwrap_err().problem;
+        assert!(problem.contains(expected), "{text}: {problem}");
+    }
+    assert!(document("a.json", r#"{"a": 1, "a": 2}"#).json().is_err());
+    let exact = "[18446744073709551615, -9223372036854775808, 0.10000000000000001, 1.50, 1e23, 0.0, \"123456789012345678901\"]";
+    assert_eq!(document("a.yaml", exact).value().unwrap(), document("a.json", exact).value().unwrap());
+}
+
+#[test]
+fn an_oversized_document_is_rejected_before_it_is_parsed() {
+    for (text, expected) in [
+        (format!("[{}{{}}]", "{},".repeat(200_000)), "too many values"),
+        (format!("\"{}\"", "a".repeat(16 << 20)), "limited to 16 MiB"),
+    ] {
+        let problem = document("a.json", &text).value().unwrap_err().problem;
+        assert!(problem.contains(expected), "{problem}");
+    }
+}
+
+#[test]
+fn every_file_has_the_same_variables() {
+    use bowline_files::{OtherBraces, VariableError, expand_variables};
+    let expand = |text: &str, other| {
+        expand_variables(text, other, &mut |name| match name {
+            "A" => Some("${B}".to_owned()),
+            "EMPTY" => Some(String::new()),
+            _ => None,
+        })
+    };
+    for other in [OtherBraces::Keep, OtherBraces::Reject] {
+        assert_eq!(expand("${A:-a} ${B:-b} ${EMPTY:-c} ${B:-}$${A}", other).unwrap(), "${B} b c ${A}");
+        assert_eq!(expand("${B}", other), Err(VariableError::Unset("B".to_owned())));
+        for text in ["${A:?required}", "${A:-${B}}"] {
+            assert_eq!(expand(text, other), Err(VariableError::Unsupported("A".to_owned())));
+        }
+    }
+    assert_eq!(expand("${{ a }} ${a.b} ${", OtherBraces::Keep).unwrap(), "${{ a }} ${a.b} ${");
+    assert_eq!(expand("${A", OtherBraces::Reject), Err(VariableError::Unterminated));
+}

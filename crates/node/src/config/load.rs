@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bowline_files::Document;
+use bowline_files::{Document, OtherBraces, expand_variables};
 use serde_json::{Map, Value};
 
 use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, environment, is_for_us, remarks};
@@ -341,21 +341,9 @@ fn nearest(key: &str, known: &Map<String, Value>, path: &str) -> Option<String> 
 
 /// `${NAME}` and `${NAME:-default}` in a value.
 fn expand(text: &str, path: &str, source: &dyn Source) -> Result<String, ConfigError> {
-    let refuse = |problem: String| ConfigError::Value { path: path.to_owned(), from: String::new(), problem };
-    let mut expanded = String::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once("${") {
-        let (inner, behind) = after.split_once('}').ok_or_else(|| refuse("`${` without `}`".to_owned()))?;
-        let (name, default) =
-            inner.split_once(":-").map_or((inner, None), |(name, default)| (name, Some(default)));
-        let value = source.get(name).or_else(|| default.map(str::to_owned));
-        let missing = || refuse(format!("the variable {name} is not set; `${{{name}:-…}}` gives a default"));
-        expanded.push_str(before);
-        expanded.push_str(&value.ok_or_else(missing)?);
-        rest = behind;
-    }
-    expanded.push_str(rest);
-    Ok(expanded)
+    expand_variables(text, OtherBraces::Reject, &mut |name| source.get(name)).map_err(|error| {
+        ConfigError::Value { path: path.to_owned(), from: String::new(), problem: error.to_string() }
+    })
 }
 
 /// A text as the kind of value that the default is. Switches are `true` or `false` and nothing else.
