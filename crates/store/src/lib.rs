@@ -120,6 +120,7 @@ pub mod key_rotations;
 pub mod key_successions;
 pub mod policies;
 pub mod sealed_columns;
+pub mod sql;
 pub mod tables;
 
 /// The maximum number of agent policies, of agent cursors and of encryption keys per tenant. Concurrent requests on PostgreSQL

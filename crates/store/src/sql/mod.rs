@@ -1,0 +1,138 @@
+//! Statements that run on both engines: bound parameters in, rows with named columns out.
+//!
+//! A statement has one text, or one per engine where their SQL differs. Parameters are written `$1`, `$2` in both. This module
+//! builds no SQL and knows no table.
+
+mod parameter;
+mod row;
+
+use std::borrow::Cow;
+
+use sqlx::{AssertSqlSafe, PgConnection, PgExecutor};
+
+pub use self::parameter::{Parameter, ToParameter};
+pub use self::row::{Cell, FromCell, Row};
+use crate::postgres::error::refuse;
+use crate::sqlite::pool::Failure;
+use crate::{Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection};
+
+/// A statement with its parameters.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Statement {
+    sqlite: Cow<'static, str>,
+    /// Absent if both engines accept the same text.
+    postgres: Option<Cow<'static, str>>,
+    parameters: Vec<Parameter>,
+}
+
+/// A statement that both engines accept.
+pub fn sql(text: impl Into<Cow<'static, str>>) -> Statement {
+    Statement { sqlite: text.into(), postgres: None, parameters: Vec::new() }
+}
+
+/// A statement with a text for each engine. Both take the same parameters and return the same columns.
+pub fn dialects(sqlite: impl Into<Cow<'static, str>>, postgres: impl Into<Cow<'static, str>>) -> Statement {
+    Statement { postgres: Some(postgres.into()), ..sql(sqlite) }
+}
+
+impl Statement {
+    /// Adds the next parameter.
+    pub fn bind(mut self, value: impl ToParameter) -> Self {
+        self.parameters.push(value.to_parameter());
+        self
+    }
+
+    /// Reads rows outside a transaction.
+    pub async fn read(self, engine: &Engine) -> Result<Vec<Row>, StoreError> {
+        match engine {
+            Engine::Sqlite(store) => {
+                store.with_reader(move |connection| Ok(self.on_sqlite(connection)?)).await
+            }
+            Engine::Postgres(store) => self.on_postgres(store.connections()?).await,
+        }
+    }
+
+    /// The first row of [`Self::read`].
+    pub async fn read_one(self, engine: &Engine) -> Result<Option<Row>, StoreError> {
+        Ok(self.read(engine).await?.into_iter().next())
+    }
+
+    /// Runs the statement in a transaction of its own, and returns its rows.
+    pub async fn write(self, engine: &Engine) -> Result<Vec<Row>, StoreError> {
+        engine.transact(move |tx| Box::pin(self.query(tx))).await
+    }
+
+    /// Runs the statement in a transaction, and returns its rows.
+    pub async fn query(self, tx: &mut Tx<'_>) -> Result<Vec<Row>, Failure> {
+        Ok(match tx.connection() {
+            TxConnection::Sqlite(connection) => self.on_sqlite(connection)?,
+            TxConnection::Postgres(connection) => self.on_postgres(connection).await?,
+        })
+    }
+
+    /// The first row of [`Self::query`].
+    pub async fn query_one(self, tx: &mut Tx<'_>) -> Result<Option<Row>, Failure> {
+        Ok(self.query(tx).await?.into_iter().next())
+    }
+
+    /// Runs the statement in a transaction, and returns the number of rows that it changed.
+    pub async fn execute(self, tx: &mut Tx<'_>) -> Result<u64, Failure> {
+        Ok(match tx.connection() {
+            TxConnection::Sqlite(connection) => self.on_sqlite(connection).map(|_| connection.changes())?,
+            TxConnection::Postgres(connection) => {
+                let query = self.into_postgres().execute(connection);
+                query.await.map_err(|error| refuse(&error))?.rows_affected()
+            }
+        })
+    }
+
+    /// Reads rows for a diagnostic check, which may run without a node.
+    pub async fn inspect(self, inspector: &dyn Diagnostics) -> Result<Vec<Row>, StoreError> {
+        match inspector.reader().await? {
+            Reader::Sqlite(file) => file.run(move |connection| Ok(self.on_sqlite(connection)?)).await,
+            Reader::Postgres(mut server) => self.on_postgres::<&mut PgConnection>(&mut server).await,
+        }
+    }
+
+    /// Reads rows from a snapshot.
+    pub async fn read_in(self, snapshot: &mut dyn Snapshot) -> Result<Vec<Row>, StoreError> {
+        match snapshot.connection() {
+            SnapshotConnection::Sqlite(file) => {
+                file.run(move |connection| Ok(self.on_sqlite(connection)?)).await
+            }
+            SnapshotConnection::Postgres(connection) => self.on_postgres(connection).await,
+        }
+    }
+
+    fn on_sqlite(self, connection: &rusqlite::Connection) -> rusqlite::Result<Vec<Row>> {
+        let mut statement = connection.prepare_cached(&numbered(&self.sqlite))?;
+        // A parameter that only PostgreSQL's text uses comes last.
+        let count = statement.parameter_count();
+        let values = self.parameters.into_iter().take(count).map(Parameter::into_sqlite);
+        row::from_sqlite(statement.query(rusqlite::params_from_iter(values))?)
+    }
+
+    async fn on_postgres<'e, E: PgExecutor<'e>>(self, executor: E) -> Result<Vec<Row>, StoreError> {
+        let rows = self.into_postgres().fetch_all(executor).await;
+        rows.and_then(|rows| row::from_postgres(&rows)).map_err(|error| refuse(&error))
+    }
+
+    fn into_postgres(self) -> parameter::PgQuery {
+        let text = self.postgres.unwrap_or(self.sqlite).into_owned();
+        self.parameters
+            .into_iter()
+            .fold(sqlx::query(AssertSqlSafe(text)), |query, value| value.bind_to(query))
+    }
+}
+
+/// SQLite numbers `$2` by its position in the text, but `?2` by its digits.
+fn numbered(text: &str) -> String {
+    let mut parts = text.split('$');
+    let mut numbered = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        numbered.push(if part.starts_with(|next: char| next.is_ascii_digit()) { '?' } else { '$' });
+        numbered.push_str(part);
+    }
+    numbered
+}

@@ -1,0 +1,118 @@
+//! The values that a statement binds.
+//!
+//! PostgreSQL needs the type even of a null. SQLite stores an ID as 16 bytes, a time as microseconds and a boolean as 0 or 1.
+
+use bowline_types::{AgentId, BatchId, EventId, LetterId, SchemaId, StoreId, TenantId, Timestamp};
+use bowline_ves::Hash;
+use rusqlite::types::Value;
+use sqlx::Postgres;
+use sqlx::postgres::PgArguments;
+use uuid::Uuid;
+
+pub(super) type PgQuery = sqlx::query::Query<'static, Postgres, PgArguments>;
+
+/// A typed value, or a typed null.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Parameter {
+    /// `boolean`.
+    Bool(Option<bool>),
+    /// `bigint`.
+    Integer(Option<i64>),
+    /// `double precision`.
+    Real(Option<f64>),
+    /// `text`.
+    Text(Option<String>),
+    /// `bytea`.
+    Bytes(Option<Vec<u8>>),
+    /// `uuid`.
+    Uuid(Option<Uuid>),
+    /// `timestamptz`.
+    Time(Option<Timestamp>),
+    /// `uuid[]`. SQLite reads it with `SELECT unhex(value) FROM json_each($1)`.
+    Uuids(Option<Vec<Uuid>>),
+    /// `text[]`. SQLite reads it with `SELECT value FROM json_each($1)`.
+    Texts(Option<Vec<String>>),
+}
+
+/// A value that can be bound.
+pub trait ToParameter {
+    /// The null of this type.
+    const NULL: Parameter;
+
+    /// The value.
+    fn to_parameter(self) -> Parameter;
+}
+
+macro_rules! parameters {
+    ($($($type:ty),+ => $variant:ident($convert:expr);)+) => {$($(
+        impl ToParameter for $type {
+            const NULL: Parameter = Parameter::$variant(None);
+
+            fn to_parameter(self) -> Parameter {
+                Parameter::$variant(Some(convert(self, $convert)))
+            }
+        }
+    )+)+};
+}
+
+parameters! {
+    bool => Bool(Into::into);
+    i64, i32, u32, u16 => Integer(Into::into);
+    // A larger bound or limit selects the same rows.
+    u64, usize => Integer(|value| i64::try_from(value).unwrap_or(i64::MAX));
+    f64 => Real(Into::into);
+    String, &String, &str => Text(Into::into);
+    Vec<u8>, &[u8] => Bytes(Into::into);
+    Hash => Bytes(|hash| hash.as_bytes().to_vec());
+    Uuid => Uuid(Into::into);
+    TenantId, StoreId, EventId, AgentId, BatchId, SchemaId, LetterId => Uuid(|id| id.uuid());
+    Timestamp => Time(Into::into);
+    Vec<Uuid>, &[Uuid] => Uuids(Into::into);
+    Vec<String>, &[String] => Texts(Into::into);
+}
+
+/// Gives a closure the type of its argument.
+fn convert<T, U>(value: T, conversion: impl FnOnce(T) -> U) -> U {
+    conversion(value)
+}
+
+impl<T: ToParameter> ToParameter for Option<T> {
+    const NULL: Parameter = T::NULL;
+
+    fn to_parameter(self) -> Parameter {
+        self.map_or(T::NULL, T::to_parameter)
+    }
+}
+
+impl Parameter {
+    pub(super) fn into_sqlite(self) -> Value {
+        let json = |items: Vec<String>| serde_json::Value::from(items).to_string();
+        match self {
+            Self::Bool(value) => value.into(),
+            Self::Integer(value) => value.into(),
+            Self::Real(value) => value.into(),
+            Self::Text(value) => value.into(),
+            Self::Bytes(value) => value.into(),
+            Self::Uuid(id) => id.map(|id| id.as_bytes().to_vec()).into(),
+            Self::Time(time) => time.map(Timestamp::micros).into(),
+            Self::Uuids(ids) => {
+                ids.map(|ids| json(ids.iter().map(|id| id.simple().to_string()).collect())).into()
+            }
+            Self::Texts(texts) => texts.map(json).into(),
+        }
+    }
+
+    pub(super) fn bind_to(self, query: PgQuery) -> PgQuery {
+        match self {
+            Self::Bool(value) => query.bind(value),
+            Self::Integer(value) => query.bind(value),
+            Self::Real(value) => query.bind(value),
+            Self::Text(value) => query.bind(value),
+            Self::Bytes(value) => query.bind(value),
+            Self::Uuid(id) => query.bind(id),
+            Self::Time(time) => query.bind(time.map(Timestamp::to_chrono)),
+            Self::Uuids(ids) => query.bind(ids),
+            Self::Texts(texts) => query.bind(texts),
+        }
+    }
+}
