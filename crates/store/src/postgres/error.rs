@@ -69,7 +69,37 @@ fn exhausted(error: &sqlx::Error) -> StoreError {
         *told = Some((Instant::now(), 0));
         tracing::error!(component = "store", cause = %error, untold, "Failed to acquire connection from pool");
     }
-    StoreError::Unavailable(format!("Failed to acquire connection from pool: {error}"))
+    StoreError::Unavailable(format!("Failed to acquire connection from pool: {error}{}", pooler_hint()))
+}
+
+const POOLER_IS_FULL: &str = "a connection was accepted but got no session; behind PgBouncer, its pool_size must exceed \
+    MAX_DB_CONNECTIONS by 4 for each node, so raise it or lower MAX_DB_CONNECTIONS";
+
+/// The time between two warnings about a pooler. For twice as long, it is named as the cause of timeouts.
+const POOLER_WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// When a new connection last waited for a session.
+static QUEUED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+
+pub(super) fn note_queued_session() {
+    let mut queued_at = QUEUED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    if queued_at.is_none_or(|at| at.elapsed() >= POOLER_WARNING_INTERVAL) {
+        *queued_at = Some(Instant::now());
+        tracing::warn!(
+            component = "store",
+            cause = POOLER_IS_FULL,
+            "A new database connection is waiting for a session"
+        );
+    }
+}
+
+/// The likely cause of a timeout, if a connection has recently waited for a session.
+pub(super) fn pooler_hint() -> String {
+    let queued_at = *QUEUED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    queued_at
+        .filter(|at| at.elapsed() < 2 * POOLER_WARNING_INTERVAL)
+        .map(|_| format!("; {POOLER_IS_FULL}"))
+        .unwrap_or_default()
 }
 
 /// An error of a commit, or of a statement that is a transaction by itself.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 /// Parameters that sqlx does not implement: the name, its environment variable, and the values that need no implementation.
@@ -42,11 +42,12 @@ struct Parameters<'a> {
 /// The error completes the sentence "its URL …" and contains no password.
 pub(super) fn options(url: &str, environment: &Environment<'_>) -> Result<PgConnectOptions, String> {
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
-    let (mut values, mut for_sqlx) = (BTreeMap::new(), Vec::new());
+    let (base, mut for_sqlx) = without_empty_host(base);
+    let mut values = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = decode(pair);
         match name.as_str() {
-            "sslmode" | "sslrootcert" => {}
+            "sslmode" | "sslrootcert" | "passfile" => {}
             name if RESTRICTED.iter().any(|(restricted, ..)| *restricted == name) => {}
             name if name.starts_with("ssl") && !PASSED_ON.contains(&name) => {
                 return Err(format!("has the unknown TLS parameter `{name}`"));
@@ -70,7 +71,42 @@ pub(super) fn options(url: &str, environment: &Environment<'_>) -> Result<PgConn
         }
     }
     let options = format!("{base}?{}", for_sqlx.join("&")).parse::<PgConnectOptions>();
-    parameters.apply_tls(options.map_err(|error| format!("can't be read: {error}"))?)
+    let mut options = options.map_err(|error| format!("can't be read: {error}"))?;
+    let has_password = user_info(url)
+        .is_some_and(|user| user.split_once(':').is_some_and(|(_, password)| !password.is_empty()))
+        || parameters.get("password", Some("PGPASSWORD")).is_some();
+    if let Some(file) = parameters.get("passfile", None).filter(|_| !has_password) {
+        let password = super::passfile::password(Path::new(&file), &options);
+        if let Some(password) =
+            password.map_err(|problem| format!("names the passfile {file}, but {problem}"))?
+        {
+            options = options.password(&password);
+        }
+    }
+    parameters.apply_tls(options)
+}
+
+fn user_info(url: &str) -> Option<&str> {
+    Some(url.split_once("://")?.1.split(['/', '?']).next()?.rsplit_once('@')?.0)
+}
+
+/// Moves the user, password and port of a URL without a host, such as `postgres://user:pw@/db`, into parameters for sqlx.
+fn without_empty_host(base: &str) -> (String, Vec<String>) {
+    let Some((scheme, rest)) = base.split_once("://") else { return (base.to_owned(), Vec::new()) };
+    let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let Some(port) = address.strip_prefix(':').or(address.is_empty().then_some("")) else {
+        return (base.to_owned(), Vec::new());
+    };
+    let (user, password) = user.split_once(':').unwrap_or((user, ""));
+    let given = [("user", user), ("password", password), ("port", port)]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty());
+    let pairs = given.map(|(name, value)| {
+        let value: Vec<u8> = percent_decode_str(value).collect();
+        format!("{name}={}", percent_encode(&value, NON_ALPHANUMERIC))
+    });
+    (format!("{scheme}:///{database}"), pairs.collect())
 }
 
 /// sqlx reads libpq's variables from the process while it parses a URL, so the checks here must see the same values.
@@ -163,6 +199,8 @@ fn system_roots() -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use sqlx::ConnectOptions as _;
+
     use super::*;
 
     /// The effective TLS mode, or the error.
@@ -204,6 +242,28 @@ mod tests {
         std::fs::create_dir(home.path().join(".postgresql")).unwrap();
         std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();
         assert_eq!(mode("sslmode=require", ("HOME", home.path().to_str().unwrap())), "VerifyCa");
+    }
+
+    #[test]
+    fn a_url_without_a_host_keeps_its_user_and_password() {
+        let parsed = options("postgres://ann:p%40ss@/line?host=/run/postgresql", &|_| None).unwrap();
+        assert_eq!(parsed.get_socket(), Some(&PathBuf::from("/run/postgresql")));
+        assert_eq!((parsed.get_username(), parsed.get_database()), ("ann", Some("line")));
+        assert_eq!(parsed.to_url_lossy().password(), Some("p%40ss"));
+    }
+
+    #[test]
+    fn a_passfile_supplies_the_password_of_the_first_matching_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "# a comment\r\nother:*:*:*:no\r\ndb:5432:*:ann:ye\\s\r\n*:*:*:*:late\r\n")
+            .unwrap();
+        let password = |user: &str| {
+            let url = format!("postgres://{user}@db/line?passfile={}", file.path().display());
+            options(&url, &|_| None).map(|parsed| parsed.to_url_lossy().password().unwrap().to_owned())
+        };
+        assert_eq!(["ann", "bob", "ann:given"].map(|user| password(user).unwrap()), ["yes", "late", "given"]);
+        file.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+        assert!(password("ann").unwrap_err().contains("chmod 600"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub(crate) mod guard;
 pub(crate) mod kept;
 mod libpq;
 pub(crate) mod listen;
+mod passfile;
 pub(crate) mod pool;
 pub(crate) mod reading;
 pub(crate) mod rows;
@@ -187,7 +188,7 @@ impl PostgresStore {
             .after_connect(move |connection, _| {
                 let (sessions, guard, gate) = (settled.clone(), opened_by.clone(), Arc::clone(&inspector));
                 Box::pin(async move {
-                    reading::watch_client(connection).await;
+                    sessions.first_statement(reading::watch_client(connection)).await;
                     sessions.settle(connection).await?;
                     gate.inspect(connection).await?;
                     guard.notice_recovery(connection).await

@@ -23,6 +23,9 @@ const CONNECTION_ROUND_TRIPS: u32 = 16;
 /// How long the pool opens connections with certificates that it has read once.
 const CERTIFICATES_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// How long a statement that does no work may take. It is less than the timeouts that would blame the database.
+const FIRST_STATEMENT_WAIT: Duration = Duration::from_millis(900);
+
 /// What is wrong with a pooler that gives a connection another session of the server from time to time.
 pub(crate) const SESSIONS_LENT: &str = "transaction pooling is not supported: set pool_mode = session for this database in PgBouncer, or connect directly to the server";
 
@@ -105,7 +108,21 @@ impl Sessions {
 
     /// Makes a connection's session one of the store's.
     pub(crate) async fn settle(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
-        sqlx::raw_sql(AssertSqlSafe(self.settings.as_str())).execute(connection).await.map(drop)
+        self.first_statement(sqlx::raw_sql(AssertSqlSafe(self.settings.as_str())).execute(connection))
+            .await
+            .map(drop)
+    }
+
+    /// Runs a new connection's first statement. A pooler accepts the login, and then holds this statement until a session is free.
+    pub(crate) async fn first_statement<T>(&self, statement: impl Future<Output = T>) -> T {
+        let mut statement = std::pin::pin!(statement);
+        match tokio::time::timeout(FIRST_STATEMENT_WAIT + self.network_allowance(), &mut statement).await {
+            Ok(result) => result,
+            Err(_) => {
+                super::error::note_queued_session();
+                statement.await
+            }
+        }
     }
 
     /// Connects beside the pool.
@@ -160,7 +177,10 @@ impl Sessions {
         };
         let second = tokio::time::timeout(time_max + self.network_allowance(), second).await;
         let second = second.map_err(|_| {
-            StoreError::Unavailable("opening a second connection timed out: a node needs several".to_owned())
+            StoreError::Unavailable(format!(
+                "opening a second connection timed out: a node needs several{}",
+                super::error::pooler_hint()
+            ))
         })?;
         let is_shared = second.map_err(|e: sqlx::Error| refuse(&e))? == session;
         drop(first.close().await);

@@ -204,3 +204,17 @@ fn a_pooler_that_keeps_sessions_serves_and_one_that_lends_them_out_is_refused() 
         soon(store.close()).await;
     });
 }
+
+#[test]
+fn a_full_pooler_is_named_as_the_cause() {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let pooler = Pooler::start(&database, "session\ndefault_pool_size = 4").await;
+        let config =
+            PostgresConfig { connections_max: 12, acquire_ms_max: 3_000, ..pooler.before(&database) };
+        let engine = open(config).await.engine();
+        let sleep = || bowline_store::sql::sql("SELECT pg_sleep(4)").read(&engine);
+        let results = futures_util::future::join_all((0..8).map(|_| sleep())).await;
+        let error = results.into_iter().find_map(Result::err).unwrap().to_string();
+        assert!(error.contains("pool_size"), "{error}");
+    });
+}
