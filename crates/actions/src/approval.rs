@@ -103,6 +103,9 @@ impl Service {
         let unapproved =
             (CallState::Rejected, CallProblem::new("NOT_APPROVED", "no person approved these arguments"));
         let Some(outcome) = self.approval_outcome(call).await? else { return Ok(Err(unapproved)) };
+        if outcome.envelope.payload.is_removed() {
+            return Ok(Err((CallState::Cancelled, erased())));
+        }
         let Announcement { data, reason } = Journal::payload(&outcome)?;
         let reason = reason.unwrap_or_else(|| "no reason was given".to_owned());
         match outcome.envelope.event_type.as_str() {

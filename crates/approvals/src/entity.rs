@@ -4,7 +4,7 @@
 //! none, and it alone writes these streams.
 
 use bowline_causation::names;
-use bowline_store::{StoreError, StoredEvent};
+use bowline_store::{Engine, StoreError, StoredEvent, archive, erasures};
 use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp, parse_foreign};
 use bowline_ves::{Hash, check_hashes};
 use serde::de::DeserializeOwned;
@@ -73,14 +73,26 @@ pub(crate) trait Entity: Sized + Serialize + DeserializeOwned + Send + Sync + 's
 }
 
 /// Rejects events whose payload no longer matches its hash. A fold would ignore them, and so lose a vote or a rejection.
-pub(crate) fn check_intact(events: &[StoredEvent]) -> Result<(), StoreError> {
-    match events.iter().find(|event| check_hashes(&event.envelope).is_err()) {
-        None => Ok(()),
-        Some(StoredEvent { envelope, receipt, .. }) => Err(StoreError::damaged(format_args!(
-            "event {} in stream {} does not match its hash",
-            receipt.sequence_number, envelope.stream
-        ))),
+pub(crate) async fn check_intact(engine: &Engine, events: &[StoredEvent]) -> Result<(), StoreError> {
+    for StoredEvent { envelope, receipt, .. } in
+        events.iter().filter(|event| check_hashes(&event.envelope).is_err())
+    {
+        let (stream, number) = (envelope.stream, receipt.sequence_number);
+        let is_erased = envelope.payload.is_removed()
+            && (erasures::any(engine, stream, number..=number).await?
+                || archive::erasure_record(engine, stream, number).await?.is_some());
+        if !is_erased {
+            return Err(StoreError::damaged(format_args!(
+                "event {number} in stream {stream} does not match its hash"
+            )));
+        }
     }
+    Ok(())
+}
+
+/// Whether an event shows that its approval is erased.
+pub(crate) fn is_erased(event: &StoredEvent) -> bool {
+    event.envelope.payload.is_removed() || event.envelope.event_type == names::APPROVAL_ERASED
 }
 
 /// Where an event stands among those of its entity.
@@ -113,6 +125,9 @@ impl Entity for Instance {
     }
 
     fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
+        if is_erased(event) {
+            return None;
+        }
         let position = position_of(event);
         let record: Result<Record, _> = parse_foreign(event.envelope.payload.text().as_bytes());
         let Some(mut instance) = current else {

@@ -1,26 +1,68 @@
-//! Deletes the bytes of erased documents. Approvals and their proofs contain only the hashes, and stay valid.
+//! Erases documents, and what approvals keep outside the line about a request that is erased whole.
+//!
+//! Before a request's first payload is removed, the node appends `approval.erased` as its last step. That event states the outcome,
+//! and makes every concurrent or later step fail.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bowline_causation::CopyEraser;
-use bowline_store::{Engine, StoreError};
-use bowline_types::TenantId;
+use bowline_causation::{CausedBy, CopyEraser, Journal, NewEvent, names};
+use bowline_store::features::{self, Feature};
+use bowline_store::{Engine, StoreError, StoredEvent};
+use bowline_types::{EventId, StreamId, TenantId};
 use bowline_ves::Hash;
+use serde_json::json;
+use uuid::Uuid;
 
 use crate::archive::{DocumentArchive, key_of};
+use crate::entity::{APPROVAL, STORE_ID, stream_of};
+use crate::instance::Instance;
+use crate::projection::{FOLLOWER, refold};
 use crate::tables;
 
-pub(crate) struct DocumentEraser {
-    pub(crate) engine: Engine,
+pub(crate) struct Eraser {
+    pub(crate) journal: Journal,
     /// While approvals are disabled, invalid bucket settings fail an erasure instead of the node's start.
     pub(crate) archive: Result<Option<Arc<dyn DocumentArchive>>, String>,
+    /// Whether a projection follows the approvals' streams.
+    pub(crate) is_projected: bool,
 }
 
 #[async_trait]
-impl CopyEraser for DocumentEraser {
+impl CopyEraser for Eraser {
+    async fn may_erase_approval(&self, tenant_id: TenantId, id: Uuid) -> Result<bool, StoreError> {
+        Ok(self.last_step(tenant_id, id).await?.is_some()
+            || self.instance(tenant_id, id).await?.is_some_and(|instance| instance.outcome().is_some()))
+    }
+
+    async fn before_removal(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
+        for id in approvals_of(stream, events) {
+            if self.last_step(stream.tenant_id, id).await?.is_none() {
+                Box::pin(self.append_last_step(stream.tenant_id, id)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn erase_copies(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
+        for id in approvals_of(stream, events) {
+            // The projection may have read the payloads before their removal, and would write them back.
+            let cursor = self.journal.line().store.cursor(FOLLOWER, stream).await?;
+            let last =
+                self.last_step(stream.tenant_id, id).await?.map_or(0, |step| step.receipt.sequence_number);
+            tables::retention::forget(&self.engine(), stream.tenant_id, id).await?;
+            if self.is_projected && cursor < last {
+                return Err(StoreError::Unavailable(
+                    "the list of approvals has not caught up yet".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     async fn erase_document(&self, tenant_id: TenantId, sha256: Hash) -> Result<(), StoreError> {
-        tables::delete_document(&self.engine, tenant_id, sha256).await?;
+        tables::delete_document(&self.engine(), tenant_id, sha256).await?;
         let deleted = match &self.archive {
             Ok(None) => Ok(()),
             Ok(Some(archive)) => archive.delete(&key_of(tenant_id, sha256)).await,
@@ -30,4 +72,51 @@ impl CopyEraser for DocumentEraser {
             StoreError::Unavailable(format!("the object store for documents failed: {problem}"))
         })
     }
+}
+
+impl Eraser {
+    fn engine(&self) -> Engine {
+        self.journal.line().store.engine()
+    }
+
+    async fn last_step(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<StoredEvent>, StoreError> {
+        self.journal.line().store.event(stream_of(tenant_id), Journal::erased_approval_id(id)).await
+    }
+
+    async fn instance(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<Instance>, StoreError> {
+        Ok(refold::<Instance>(&self.engine(), tenant_id, id, i64::MAX as u64).await?.0)
+    }
+
+    /// A request that was reopened since, or by a restore, is erased all the same.
+    async fn append_last_step(&self, tenant_id: TenantId, id: Uuid) -> Result<(), StoreError> {
+        features::require(&self.engine(), Feature::APPROVAL_ERASURE).await?;
+        let (stream, instance) = (stream_of(tenant_id), self.instance(tenant_id, id).await?);
+        let first = self.journal.line().store.event(stream, EventId::new(id)).await?;
+        let ended = instance.as_ref().filter(|instance| instance.outcome().is_some());
+        let event = NewEvent {
+            stream,
+            signer: names::JOURNAL_SIGNER,
+            event_id: Journal::erased_approval_id(id),
+            event_type: names::APPROVAL_ERASED.to_owned(),
+            entity: (APPROVAL.to_owned(), id.to_string()),
+            base_version: instance.as_ref().map(|instance| instance.version),
+            payload: json!({
+                "approvalId": id,
+                "status": instance.as_ref().map(Instance::status),
+                "workflowId": instance.as_ref().map(|instance| instance.workflow_id),
+                "decidedAt": ended.map(|instance| instance.entered_at),
+                "proofHash": ended.map(Instance::fingerprint),
+                "startedBy": first.and_then(|first| CausedBy::of(&first.envelope)?.event),
+            }),
+        };
+        let appended = self.journal.append(event).await;
+        appended
+            .map(drop)
+            .map_err(|error| StoreError::Unavailable(format!("cannot close approval {id}: {error}")))
+    }
+}
+
+fn approvals_of(stream: StreamId, events: &[StoredEvent]) -> BTreeSet<Uuid> {
+    let events = events.iter().filter(|_| stream.store_id == STORE_ID);
+    events.filter_map(|event| event.envelope.entity_id.parse().ok()).collect()
 }

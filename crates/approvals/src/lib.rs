@@ -67,6 +67,7 @@ pub use projection::{Approvals, FOLLOWER};
 pub use record::{Absent, Action, Actor, Affiliation, Method, Publication, Record, ReviewedState, Roles};
 pub use refusal::Refusal;
 pub use registration::{Registration, Sent, Settled};
+pub use tables::retention::shrink_archived;
 pub use trail::{Line, csv};
 pub use wallet::WalletSignature;
 pub use yaml::parse_yaml;

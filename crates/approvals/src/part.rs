@@ -30,7 +30,7 @@ use crate::desk::{
     CARRIED_TABLES, Deadlines, Desk, Messages, PeopleCarrier, Projecting, Registrations, StartApproval,
 };
 use crate::entity::{STORE_ID, stream_of};
-use crate::erasure::DocumentEraser;
+use crate::erasure::Eraser;
 use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
 use crate::messages::PeopleOwners;
 use crate::{Approvals, Config, DocumentArchive, FOLLOWER, OpenArchive, metrics, secrets, tables};
@@ -240,13 +240,14 @@ impl Part for ApprovalsPart {
         dependencies: &Dependencies<'_>,
         automation: &Automation,
     ) -> Result<Built, PartError> {
-        automation.register_eraser(Arc::new(DocumentEraser {
-            engine: dependencies.line.store.engine(),
+        let is_enabled = self.config.enabled || self.config.address.is_some();
+        automation.register_eraser(Arc::new(Eraser {
+            journal: automation.journal().clone(),
+            is_projected: is_enabled,
             archive: self.archive().map_err(|error| error.to_string()),
         }));
         let carry_over =
             |desk| Some(Arc::new(PeopleCarrier { engine: dependencies.line.store.engine(), desk }) as _);
-        let is_enabled = self.config.enabled || self.config.address.is_some();
         if !(dependencies.runs_here && is_enabled) {
             // Starting a request needs only the database and the shared secret, so workers and agent hosts can do it.
             let secret = self.configured_secret().filter(|_| is_enabled);

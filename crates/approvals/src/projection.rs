@@ -5,7 +5,7 @@
 //! news for people commit with them, too; a rebuild makes no second news. Outcome events are appended before their
 //! page commits, so a crash repeats the idempotent append instead of losing it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,7 +17,7 @@ use rayon::prelude::*;
 use uuid::Uuid;
 
 use crate::desk::Desk;
-use crate::entity::{Entity, STORE_ID, Workflow, check_intact, stream_of};
+use crate::entity::{Entity, STORE_ID, Workflow, check_intact, is_erased, stream_of};
 use crate::instance::Instance;
 use crate::messages::News;
 use crate::outcome_event::OutcomeEvent;
@@ -72,7 +72,7 @@ impl Approvals {
         if stream.store_id != STORE_ID {
             return Ok(effects(|_| Box::pin(async { Ok(()) })));
         }
-        check_intact(events)?;
+        check_intact(&self.engine, events).await?;
         let tenant_id = stream.tenant_id;
         let last = events.last().map_or(0, |event| event.receipt.sequence_number);
         let told = messages::sender(&self.engine, tenant_id).await?.map(|(_, told)| told);
@@ -93,10 +93,17 @@ impl Approvals {
             text.map(|text| (news.notice.number, text))
         };
         let news = news.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
+        let erased =
+            events.iter().filter(|event| event.envelope.entity_type == Instance::TYPE && is_erased(event));
+        let erased: BTreeSet<Uuid> =
+            erased.filter_map(|event| event.envelope.entity_id.parse().ok()).collect();
         let is_ahead = told.is_some_and(|told| last > told);
         Ok(effects(move |tx| {
             Box::pin(async move {
                 tables::put(tx, tenant_id, &entries).await?;
+                for id in erased {
+                    tables::retention::delete(tx, tenant_id, id).await?;
+                }
                 if is_ahead {
                     messages::add_news(tx, tenant_id, last, &news).await?;
                 }
@@ -196,13 +203,14 @@ pub(crate) async fn refold<E: Entity>(
         query.entity =
             Some(EntityFilter { entity_type: E::TYPE.to_owned(), entity_id: Some(id.to_string()) });
         let page = store.read(query).await?;
-        check_intact(&page.events)?;
+        check_intact(engine, &page.events).await?;
         for event in &page.events {
             entity = E::fold(id, entity, event);
             outcomes.extend(entity.as_ref().and_then(|entity| entity.outcome_event(event)));
         }
         next = page.next;
     }
+    outcomes.retain(|_| entity.is_some());
     Ok((entity, outcomes))
 }
 

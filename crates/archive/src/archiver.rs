@@ -6,10 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use bowline_line::authorship::is_node_store;
 use bowline_line::export::Export;
+use bowline_line::{CommitError, CommitRange};
+use bowline_records::names;
 use bowline_runtime::compute;
 use bowline_store::archive::{self, Segment, VerifiedSegment};
-use bowline_store::{CursorRecord, Engine, Lease, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{CommitmentOrigin, CursorRecord, Engine, Lease, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, public_tenant};
 use futures_util::future::BoxFuture;
 use metrics::counter;
@@ -23,11 +26,16 @@ pub(crate) const SEGMENT_PAYLOAD_BYTES: usize = 8 << 20;
 /// Returns the lowest cursor that a subsystem keeps for a stream in its own tables.
 pub type CursorSource = fn(Engine, StreamId) -> BoxFuture<'static, Result<Option<CursorRecord>, StoreError>>;
 
+/// Lets a subsystem prepare for the removal of a segment's events from the database. It MUST be idempotent, and harmless if
+/// the removal does not follow.
+pub type BeforeRemoval = for<'e> fn(Engine, &'e [StoredEvent]) -> BoxFuture<'e, Result<(), StoreError>>;
+
 /// Moves events to the archive that is attached to the store.
 pub struct Archiver {
     pub(crate) line: bowline_line::Handle,
     pub(crate) config: Config,
     pub(crate) cursor_sources: Vec<CursorSource>,
+    before_removal: Vec<BeforeRemoval>,
     locks: StreamLocks,
     failures: Mutex<BTreeMap<StreamId, String>>,
 }
@@ -46,8 +54,14 @@ impl Archiver {
             line,
             config,
             cursor_sources,
+            before_removal: Vec::new(),
             failures: Mutex::default(),
         }
+    }
+
+    #[must_use]
+    pub(crate) fn with_hooks(self, before_removal: Vec<BeforeRemoval>) -> Self {
+        Self { before_removal, ..self }
     }
 
     /// Archives the next segment that the stream's policy allows. Returns its event count and file size, or `None` if nothing is due.
@@ -63,16 +77,21 @@ impl Archiver {
     pub async fn rewrite(&self, stream: StreamId, mut numbers: Vec<u64>) -> Result<(), StoreError> {
         numbers.sort_unstable();
         let work = move |lease: Lease| async move {
-            let mut done = 0;
+            let (mut done, mut result) = (0, Ok(()));
             for number in numbers {
                 if number <= done {
                     continue;
                 }
                 let Some(segment) = archive::segment_at(&self.engine(), stream, number).await? else { break };
                 done = segment.end;
-                self.upload(&segment, lease.clone()).await?;
+                // In a bucket that locks its versions, each needless upload would stay.
+                if !archive::has_current_erasures(&self.engine(), &segment).await? {
+                    self.upload(&segment, lease.clone()).await?;
+                }
+                let deleted = archive::files(&self.engine())?.delete_previous_versions(&segment.name).await;
+                result = result.and(deleted.map_err(StoreError::Unavailable));
             }
-            Ok(())
+            result
         };
         self.locks.with(stream, Box::new(|lease| Box::pin(work(lease)))).await
     }
@@ -88,13 +107,17 @@ impl Archiver {
 
     async fn step_locked(&self, stream: StreamId, lease: Lease) -> Result<Option<(u64, u64)>, StoreError> {
         let engine = self.engine();
-        let plan = self.plan(&archive::stream(&engine, stream).await?).await?;
+        let plan = self.plan(&self.entry(stream).await?).await?;
         let start = plan.archived + 1;
         let unfinished = archive::segment_at(&engine, stream, start).await?;
         if plan.through < unfinished.as_ref().map_or(start, |segment| segment.end) {
             return Ok(None);
         }
         let files = archive::files(&engine)?;
+        archive::register(&engine, stream).await?;
+        if is_node_store(stream.store_id) {
+            self.commit_through(stream, plan.through).await?;
+        }
         // An unmounted volume, or a folder that other nodes do not share, would otherwise split the archive.
         if let Some(previous) = self.existing_segment(stream, plan.archived).await? {
             files.probe(&previous.name).await.map_err(|problem| previous.unavailable(problem))?;
@@ -111,7 +134,10 @@ impl Archiver {
         let mut segment = Segment::of(&events, files.extension())
             .filter(|segment| (segment.start, segment.event_count()) == (start, events.len() as u64))
             .ok_or_else(|| StoreError::damaged(format!("stream {stream} has a gap from event {start} on")))?;
-        let keeps_copy = events.iter().any(is_needed_at_startup);
+        let keeps_copy = events.iter().any(is_always_needed);
+        for prepare in &self.before_removal {
+            prepare(engine.clone(), &events).await?;
+        }
         drop(events);
         if let Some(unfinished) = unfinished {
             segment.name = unfinished.name;
@@ -122,6 +148,24 @@ impl Archiver {
         archive::finish(&engine, lease, verified, keeps_copy).await?;
         counter!(crate::metrics::EVENTS).increment(segment.event_count());
         Ok(Some((segment.event_count(), bytes)))
+    }
+
+    /// No client commits the node's own streams.
+    async fn commit_through(&self, stream: StreamId, number: u64) -> Result<(), StoreError> {
+        while self.line.store.head(stream).await?.is_some_and(|head| head.committed < number) {
+            match self
+                .line
+                .commitments
+                .commit(stream, CommitRange::default(), CommitmentOrigin::Automatic)
+                .await
+            {
+                Ok(_) | Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => {}
+                Err(error) => {
+                    return Err(StoreError::Unavailable(format!("cannot commit stream {stream}: {error}")));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The stream's last finished segment, or another stream's if it has none.
@@ -140,6 +184,9 @@ impl Archiver {
 
     async fn upload(&self, segment: &Segment, lease: Lease) -> Result<VerifiedSegment, StoreError> {
         let (engine, stream) = (self.engine(), segment.stream);
+        let files = archive::files(&engine)?;
+        // Read before the events: a rewrite for a later erasure then makes this upload fail.
+        let revision = files.revision(&segment.name).await.map_err(|problem| segment.unavailable(problem))?;
         let head = self.line.store.head(stream).await?.map_or(0, |head| head.head);
         let mut export = Export::begin(self.line.clone(), stream, segment.start..=segment.end, head).await?;
         let mut text = Vec::new();
@@ -158,16 +205,20 @@ impl Archiver {
         let file = compute(compress).await.map_err(|error| StoreError::Internal(error.to_string()))??;
         // A process that stalled must not overwrite a file from which another one has since erased a payload.
         engine.transact(move |tx| Box::pin(async move { tx.hold(&lease).await })).await?;
-        archive::files(&engine)?
-            .put(&segment.name, file)
-            .await
-            .map_err(|problem| segment.unavailable(problem))?;
+        files.put(&segment.name, file, revision).await.map_err(|problem| segment.unavailable(problem))?;
         archive::verify(&engine, segment).await
     }
 }
 
-/// A contract chain reads its first event and its changes of sequencer before it produces blocks.
-fn is_needed_at_startup(event: &StoredEvent) -> bool {
-    event.envelope.stream.tenant_id == public_tenant()
-        && (event.receipt.sequence_number == 1 || event.envelope.entity_type == "chain")
+/// Whether new work reads the event: a contract chain's first event and changes of sequencer, restore records and import marks.
+fn is_always_needed(StoredEvent { envelope, receipt, .. }: &StoredEvent) -> bool {
+    match envelope.stream.store_id {
+        _ if envelope.stream.tenant_id == public_tenant() => {
+            receipt.sequence_number == 1 || envelope.entity_type == "chain"
+        }
+        names::JOURNAL_STORE => {
+            envelope.event_type == names::RESTORED || envelope.entity_type == names::IMPORT
+        }
+        _ => false,
+    }
 }

@@ -2,16 +2,20 @@
 //!
 //! It samples files. `bowline archive verify` reads all of them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bowline_line::authorship::is_node_store;
 use bowline_runtime::{Check, Fact, Finding};
 use bowline_store::StoreError;
 use bowline_store::archive::{self, ArchivedStream, Policy};
+use bowline_types::StreamId;
 
 use crate::Archiver;
 use crate::responses::ArchiveHealth;
 
 const SAMPLED_STREAMS_MAX: usize = 8;
+const NAMED_STREAMS_MAX: usize = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) const CHECKS: &[Check<Fact<ArchiveHealth>>] =
@@ -20,11 +24,16 @@ pub(crate) const CHECKS: &[Check<Fact<ArchiveHealth>>] =
 fn judge(facts: &Fact<ArchiveHealth>) -> Finding {
     let finding = match facts {
         Err(reason) => return Finding::skipped(reason),
-        Ok(ArchiveHealth { streams: 0, .. }) => return Finding::nothing("no stream has an archival policy"),
+        Ok(ArchiveHealth { streams: 0, growth, .. }) => {
+            return Finding::nothing(growth.as_deref().unwrap_or("no stream has an archival policy"));
+        }
         Ok(ArchiveHealth { problem: Some(problem), .. }) => {
             Finding::fail(problem, "restore access to archive.destination, then run `bowline archive verify`")
         }
         Ok(ArchiveHealth { delay: Some(delay), .. }) => Finding::warn(delay, "bowline archive status"),
+        Ok(ArchiveHealth { growth: Some(growth), .. }) => {
+            Finding::ok(format!("the sampled archive files are available; {growth}"))
+        }
         Ok(_) => Finding::ok("the sampled archive files are available"),
     };
     finding.with("archived_events", facts.as_ref().map_or(0, |health| health.archived_events))
@@ -33,6 +42,7 @@ fn judge(facts: &Fact<ArchiveHealth>) -> Finding {
 impl Archiver {
     pub(crate) async fn health(&self) -> Result<ArchiveHealth, StoreError> {
         let mut entries = self.entries().await?;
+        let growth = self.growth(&entries).await?;
         let (streams, archived_events) =
             (entries.len() as u64, entries.iter().map(|entry| entry.through).sum());
         entries.sort_by_key(|entry| std::cmp::Reverse(entry.through));
@@ -53,14 +63,31 @@ impl Archiver {
                 delay = Some(format!("{count} events of stream {} are waiting for {cause}", entry.stream));
             }
         }
-        Ok(ArchiveHealth { streams, archived_events, problem, delay })
+        Ok(ArchiveHealth { streams, archived_events, problem, delay, growth })
     }
 
-    /// The streams that have a policy or archived events.
-    pub(crate) async fn entries(&self) -> Result<Vec<ArchivedStream>, StoreError> {
-        let mut entries = archive::streams(&self.engine()).await?;
-        entries.retain(|entry| entry.through > 0 || entry.policy != Policy::default());
-        Ok(entries)
+    /// The streams without a policy, and the largest of them.
+    async fn growth(&self, entries: &[ArchivedStream]) -> Result<Option<String>, StoreError> {
+        let entries: BTreeMap<_, _> = entries.iter().map(|entry| (entry.stream, entry)).collect();
+        let mut growing: Vec<(u64, StreamId)> = Vec::new();
+        for head in self.line.store.streams().await? {
+            let entry = entries.get(&head.stream);
+            if entry.is_none_or(|entry| entry.policy == Policy::default()) {
+                growing.push((head.head.saturating_sub(entry.map_or(0, |entry| entry.through)), head.stream));
+            }
+        }
+        growing.sort_unstable_by(|one, other| other.cmp(one));
+        let named = growing.iter().take(NAMED_STREAMS_MAX).map(|(events, stream)| {
+            let owner = if is_node_store(stream.store_id) { ", internal" } else { "" };
+            format!("{stream} ({events}{owner})")
+        });
+        let (streams, events) = (growing.len(), growing.iter().map(|(events, _)| events).sum::<u64>());
+        let named = named.collect::<Vec<_>>().join(", ");
+        Ok((streams > 0).then(|| {
+            format!(
+                "streams without a policy keep growing: {streams}, with {events} events; largest: {named}"
+            )
+        }))
     }
 
     /// Looks for each stream's oldest and newest file, and downloads one to test the identity.

@@ -14,12 +14,13 @@ mod lock;
 mod metrics;
 mod part;
 mod plan;
+mod policies;
 pub mod responses;
 mod routes;
 mod schedule;
 mod unreferenced;
 
-pub use archiver::{Archiver, CursorSource};
+pub use archiver::{Archiver, BeforeRemoval, CursorSource};
 pub use config::Config;
 pub use part::ArchivePart;
 pub use unreferenced::UnreferencedFile;

@@ -12,7 +12,7 @@ use bowline_runtime::{Checked, background};
 
 use crate::health::CHECKS;
 use crate::routes::routes;
-use crate::{Archiver, Config, CursorSource};
+use crate::{Archiver, BeforeRemoval, Config, CursorSource};
 
 const NAME: &str = "archive";
 
@@ -21,13 +21,18 @@ const NAME: &str = "archive";
 pub struct ArchivePart {
     config: Config,
     cursor_sources: Vec<CursorSource>,
+    before_removal: Vec<BeforeRemoval>,
     offer: Offer<Arc<Archiver>>,
 }
 
 impl ArchivePart {
     /// Archival that stays behind the line's followers and these further cursors.
-    pub fn new(config: Config, cursor_sources: Vec<CursorSource>) -> Self {
-        Self { config, cursor_sources, offer: Offer::of(NAME) }
+    pub fn new(
+        config: Config,
+        cursor_sources: Vec<CursorSource>,
+        before_removal: Vec<BeforeRemoval>,
+    ) -> Self {
+        Self { config, cursor_sources, before_removal, offer: Offer::of(NAME) }
     }
 
     /// The archiver, once this part is built.
@@ -69,11 +74,10 @@ impl Part for ArchivePart {
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
         crate::metrics::declare();
-        let archiver = Arc::new(Archiver::new(
-            dependencies.line.clone(),
-            self.config.clone(),
-            self.cursor_sources.clone(),
-        ));
+        let archiver = Arc::new(
+            Archiver::new(dependencies.line.clone(), self.config.clone(), self.cursor_sources.clone())
+                .with_hooks(self.before_removal.clone()),
+        );
         self.offer.give(Arc::clone(&archiver));
         let is_automatic = self.config.destination.is_some() && self.config.interval_secs > 0;
         Ok(Built {

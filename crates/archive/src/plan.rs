@@ -2,6 +2,7 @@
 //!
 //! A policy makes events due. Commitments, cursors and a chain's snapshots can hold them back. The newest event always stays.
 
+use bowline_line::authorship::is_node_store;
 use bowline_store::archive::{self, ArchivedStream, Policy};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EngineKind, StreamId, public_tenant, source_chain};
@@ -45,7 +46,9 @@ impl Archiver {
         let mut plan = Plan { head: head.head, archived, due, through: due, held_by: None };
         if due > archived {
             let mut limits = self.limits(entry).await?;
-            limits.push((head.committed, "a commitment".to_owned()));
+            if !is_node_store(entry.stream.store_id) {
+                limits.push((head.committed, "a commitment".to_owned()));
+            }
             if let Some((limit, cause)) = limits.into_iter().min().filter(|(limit, _)| *limit < due) {
                 (plan.through, plan.held_by) = (limit.max(archived), Some(cause));
             }

@@ -35,6 +35,23 @@ pub struct ArchiveStatus {
     pub held_by: Option<String>,
 }
 
+/// An organization's archival policy, and its effect on all its streams.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct OrganizationArchiveStatus {
+    /// Events older than this are due.
+    pub keep_secs: Option<u64>,
+    /// The oldest events of a stream are due while its local ones exceed this size.
+    pub keep_bytes: Option<u64>,
+    /// The organization's streams.
+    pub streams: u64,
+    /// Events that a run would archive now.
+    pub ready_events: u64,
+    /// Their estimated size in the database.
+    pub ready_bytes: u64,
+    /// Further events that are due, but held back.
+    pub held_events: u64,
+}
+
 /// A page of streams, ascending by ID.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ArchivePage {
@@ -82,4 +99,7 @@ pub struct ArchiveHealth {
     pub problem: Option<String>,
     /// A stream that has at least one file's worth of events held back.
     pub delay: Option<String>,
+    /// The streams that have no policy.
+    #[serde(default)]
+    pub growth: Option<String>,
 }

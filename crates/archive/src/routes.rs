@@ -11,13 +11,14 @@ use bowline_http::{
 };
 use bowline_store::archive::{self, ArchivedStream, Policy};
 use bowline_store::{Permission, StoreError};
-use bowline_types::{Code, StoreId, TenantId};
+use bowline_types::{Code, StoreId, TenantId, public_tenant};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::Archiver;
 use crate::responses::{
-    ArchiveHealth, ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, UnreferencedFilePage,
+    ArchiveHealth, ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, OrganizationArchiveStatus,
+    UnreferencedFilePage,
 };
 
 /// The largest integer that every JSON client represents exactly.
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Routes<Arc<Archiver>> {
     Routes::default()
         .with(routes!(list))
         .with(routes!(set_policy))
+        .with(routes!(set_organization_policy))
         .with(routes!(run))
         .with(routes!(verify))
         .with(routes!(unreferenced))
@@ -86,7 +88,70 @@ struct ArchivePolicyRequest {
     dry_run: bool,
 }
 
-/// Replace a stream's archival policy.
+impl ArchivePolicyRequest {
+    fn policy(&self) -> Result<Policy, ApiError> {
+        if self.keep_secs.max(self.keep_bytes) > Some(LIMIT_MAX) {
+            let message = format!("keep_secs and keep_bytes must be at most {LIMIT_MAX}");
+            return Err(ApiError::new(Code::InvalidFieldValue, message));
+        }
+        Ok(Policy { keep_secs: self.keep_secs, keep_bytes: self.keep_bytes })
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct OrganizationQuery {
+    /// The organization.
+    #[param(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+}
+
+/// Replace the archival policy of an organization.
+///
+/// It applies to every present and future stream of the tenant that has no policy of its own, including the node's internal streams.
+#[utoipa::path(put, path = "/api/v1/archive/organization-policy", operation_id = "set_organization_archive_policy", tag = "archive", params(OrganizationQuery), request_body = ArchivePolicyRequest, responses(
+    (status = 200, description = "The organization under that policy", body = OrganizationArchiveStatus),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: the organization has no events"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `archive.destination` is not set")))]
+async fn set_organization_policy(
+    State(archiver): State<Arc<Archiver>>,
+    principal: Principal,
+    Params(OrganizationQuery { tenant_id }): Params<OrganizationQuery>,
+    JsonBody(request): JsonBody<ArchivePolicyRequest>,
+) -> Result<Json<OrganizationArchiveStatus>, ApiError> {
+    authorize(&principal)?;
+    let policy = request.policy()?;
+    if tenant_id == public_tenant() {
+        return Err(ApiError::field("tenant_id", "the streams of chains need a policy each"));
+    }
+    let entries = archiver.streams_under(tenant_id, policy, &archiver.catalog().await?).await?;
+    if entries.is_empty() && policy != Policy::default() {
+        return Err(ApiError::new(Code::ResourceNotFound, format!("tenant {tenant_id} has no events")));
+    }
+    if !request.dry_run {
+        if policy != Policy::default() {
+            require_destination(&archiver)?;
+        }
+        archive::set_organization_policy(&archiver.engine(), tenant_id, policy).await?;
+    }
+    let Policy { keep_secs, keep_bytes } = policy;
+    let mut total = OrganizationArchiveStatus {
+        keep_secs,
+        keep_bytes,
+        streams: entries.len() as u64,
+        ..Default::default()
+    };
+    for entry in &entries {
+        let stream = status(&archiver, entry).await?;
+        total.ready_events += stream.ready_events;
+        total.ready_bytes += stream.ready_bytes;
+        total.held_events += stream.held_events;
+    }
+    Ok(Json(total))
+}
+
+/// Replace a stream's archival policy. Without limits, that of its organization applies.
 #[utoipa::path(put, path = "/api/v1/archive/policy", operation_id = "set_archive_policy", tag = "archive", params(StreamQuery), request_body = ArchivePolicyRequest, responses(
     (status = 200, description = "The stream under that policy", body = ArchiveStatus),
     (status = 404, description = "`RESOURCE_NOT_FOUND`: the stream has no events"),
@@ -99,13 +164,7 @@ async fn set_policy(
 ) -> Result<Json<ArchiveStatus>, ApiError> {
     authorize(&principal)?;
     let (engine, stream) = (archiver.engine(), query.stream());
-    let policy = Policy { keep_secs: request.keep_secs, keep_bytes: request.keep_bytes };
-    if policy.keep_secs.max(policy.keep_bytes) > Some(LIMIT_MAX) {
-        return Err(ApiError::new(
-            Code::InvalidFieldValue,
-            format!("keep_secs and keep_bytes must be at most {LIMIT_MAX}"),
-        ));
-    }
+    let policy = request.policy()?;
     if archiver.line.store.head(stream).await?.is_none() {
         return Err(ApiError::new(Code::ResourceNotFound, format!("stream {stream} has no events")));
     }
@@ -120,6 +179,8 @@ async fn set_policy(
         }
         archive::set_policy(&engine, stream, policy).await?;
     }
+    let inherited = archive::organization_policy(&engine, stream.tenant_id).await?;
+    let policy = if policy == Policy::default() { inherited } else { policy };
     let entry = ArchivedStream { policy, ..archive::stream(&engine, stream).await? };
     Ok(Json(status(&archiver, &entry).await?))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bowline_runtime::background;
 use bowline_store::StoreError;
-use bowline_store::archive::{self, Policy};
+use bowline_store::archive::Policy;
 use bowline_types::StreamId;
 use metrics::counter;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ impl Archiver {
     pub(crate) async fn run(&self) {
         loop {
             let next = Instant::now() + Duration::from_secs(self.config.interval_secs);
-            match archive::streams(&self.engine()).await {
+            match self.entries().await {
                 Ok(entries) => {
                     let active = entries.iter().filter(|entry| entry.policy != Policy::default());
                     let queue: VecDeque<_> = active.map(|entry| entry.stream).collect();
@@ -56,7 +56,7 @@ impl Archiver {
 
     /// Returns whether a segment was archived.
     async fn take_turn(&self, stream: StreamId) -> Result<bool, StoreError> {
-        let entry = archive::stream(&self.engine(), stream).await?;
+        let entry = self.entry(stream).await?;
         let plan = self.plan(&entry).await?;
         let count = plan.through - plan.archived;
         let overdue_secs = entry.policy.keep_secs.unwrap_or(0) + PARTIAL_SEGMENT_WAIT_SECS;

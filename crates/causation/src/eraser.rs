@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use bowline_ves::Hash;
+use uuid::Uuid;
 
 /// Erases a subsystem's copies. Every method MUST be idempotent; after an error it is called again.
 #[async_trait]
@@ -16,6 +17,11 @@ pub trait CopyEraser: Send + Sync {
     /// Erases the copies of payloads that have been removed. It MUST fail while one remains or can still appear.
     async fn erase_copies(&self, _stream: StreamId, _events: &[StoredEvent]) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// Whether an approval has ended and may be erased whole. Only the subsystem that keeps approvals says so.
+    async fn may_erase_approval(&self, _tenant_id: TenantId, _id: Uuid) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     /// Deletes the bytes of an approval's document.

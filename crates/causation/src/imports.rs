@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::{ActionError, Journal, NewEvent, names};
 
-const ENTITY_TYPE: &str = "import";
+const ENTITY_TYPE: &str = names::IMPORT;
 const PAGE_EVENTS: usize = 500;
 
 #[derive(Serialize, Deserialize)]

@@ -178,7 +178,7 @@ impl Journal {
     /// # Errors
     /// The store failed.
     pub async fn has_signed(&self, tenant_id: TenantId, call_id: EventId) -> Result<bool, StoreError> {
-        Ok(self.get(tenant_id, Self::transaction_id(call_id, 0)).await?.is_some())
+        self.contains(tenant_id, Self::transaction_id(call_id, 0)).await
     }
 
     /// Whether the event that results from a native action exists.
@@ -215,6 +215,14 @@ impl Journal {
         event_id: EventId,
     ) -> Result<Option<StoredEvent>, StoreError> {
         self.line().store.event(Self::stream(tenant_id), event_id).await
+    }
+
+    /// Whether an organization's journal has an event. Unlike [`Self::get`], it never needs the archive.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn contains(&self, tenant_id: TenantId, event_id: EventId) -> Result<bool, StoreError> {
+        Ok(self.line().store.streams_of_event(event_id).await?.contains(&Self::stream(tenant_id)))
     }
 
     /// Those of `streams` in which the node or one of its actions wrote the event with this ID. A client can use any ID in its

@@ -8,6 +8,7 @@ mod action;
 mod automation;
 pub mod calls;
 pub mod defect;
+mod erased_approvals;
 mod eraser;
 mod evm_log;
 mod imports;

@@ -246,6 +246,9 @@ impl Journal {
         let envelope = &effect.envelope;
         let key = match envelope.source_agent_id {
             _ if !is_erased(effect) => None,
+            _ if envelope.stream.store_id == names::APPROVALS_STORE => {
+                return Box::pin(self.cause_of_erased_step(effect)).await;
+            }
             names::JOURNAL_SIGNER => Some(envelope.entity_id.clone()),
             names::DERIVED_SIGNER => {
                 let pointer =

@@ -49,7 +49,7 @@ mod trigger_gate;
 mod unique;
 mod watchdog;
 
-pub use accounts::AccountsConfig;
+pub use accounts::{AccountsConfig, keep_spending};
 pub use activation::Activation;
 pub use block_clock::ClockConfig;
 pub use bowline_records::chain::verify_call;

@@ -3,7 +3,8 @@
 //! The node does the work, one file per request. Interrupting a command loses nothing.
 
 use bowline_archive::responses::{
-    ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, UnreferencedFilePage,
+    ArchivePage, ArchiveStatus, ArchiveStep, ArchiveVerification, OrganizationArchiveStatus,
+    UnreferencedFilePage,
 };
 use bowline_client::{Call, Client, answers};
 use bowline_runtime::duration_with_unit;
@@ -20,7 +21,7 @@ use crate::terminal::{output, progress};
 /// `bowline archive`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Replace a stream's policy: how much of it stays in the database
+    /// Replace the policy of a stream or an organization: how much stays in the database
     Policy(PolicyOptions),
     /// Show policies, progress and what holds archival back
     Status(Filter),
@@ -45,6 +46,9 @@ pub(crate) enum Command {
 pub(crate) struct PolicyOptions {
     #[command(flatten)]
     stream: StreamArgs,
+    /// For every stream of the tenant that has no policy of its own, including internal streams and closed approvals
+    #[arg(long)]
+    all_stores: bool,
     /// Archive events older than this: 90d, 12h, 45m or 90s
     #[arg(long, value_name = "AGE", value_parser = parse_age, group = "limit")]
     keep: Option<u64>,
@@ -88,11 +92,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 async fn set_policy(context: &Context, options: PolicyOptions) -> Outcome {
     let body =
         json!({ "keep_secs": options.keep, "keep_bytes": options.keep_size, "dry_run": options.dry_run });
-    let call = Call::put(&["api", "v1", "archive", "policy"], &body)?.stream(context.stream(options.stream)?);
+    let call = match options.all_stores {
+        true => Call::put(&["api", "v1", "archive", "organization-policy"], &body)?
+            .query("tenant_id", Some(context.tenant(options.stream.tenant)?)),
+        false => {
+            Call::put(&["api", "v1", "archive", "policy"], &body)?.stream(context.stream(options.stream)?)
+        }
+    };
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-    match context.is_json() {
-        true => output::line(&text)?,
-        false => show(&answers::parse(&text)?)?,
+    match (context.is_json(), options.all_stores) {
+        (true, _) => output::line(&text)?,
+        (false, true) => show_organization(&answers::parse(&text)?)?,
+        (false, false) => show(&answers::parse(&text)?)?,
     }
     if options.dry_run {
         output::talk("dry run: the policy was not saved");
@@ -250,12 +261,26 @@ pub(crate) async fn unreferenced_files(client: &Client, filter: Filter) -> Resul
     }
 }
 
-fn show(status: &ArchiveStatus) -> Result<(), Failure> {
-    let limits = [status.keep_secs.map(age), status.keep_bytes.map(|bytes| DecimalBytes(bytes).to_string())];
+fn kept(keep_secs: Option<u64>, keep_bytes: Option<u64>) -> String {
+    let limits = [keep_secs.map(age), keep_bytes.map(|bytes| DecimalBytes(bytes).to_string())];
     let limits: Vec<String> = limits.into_iter().flatten().collect();
+    if limits.is_empty() { "everything".to_owned() } else { limits.join(", at most ") }
+}
+
+fn show_organization(status: &OrganizationArchiveStatus) -> Result<(), Failure> {
+    let fields = [
+        ("streams", status.streams.to_string()),
+        ("keep", kept(status.keep_secs, status.keep_bytes)),
+        ("ready", format!("{}, about {}", events(status.ready_events), DecimalBytes(status.ready_bytes))),
+    ];
+    let held = format!("{}; `bowline archive status` shows why", events(status.held_events));
+    output::fields(fields.into_iter().chain((status.held_events > 0).then_some(("held", held))))
+}
+
+fn show(status: &ArchiveStatus) -> Result<(), Failure> {
     let fields = [
         ("stream", stream_of(status).to_string()),
-        ("keep", if limits.is_empty() { "everything".to_owned() } else { limits.join(", at most ") }),
+        ("keep", kept(status.keep_secs, status.keep_bytes)),
         ("archived", format!("{} of {}", status.archived_through, events(status.head))),
         ("files", format!("{}, {}", status.files, DecimalBytes(status.archive_bytes))),
         ("ready", format!("{}, about {}", events(status.ready_events), DecimalBytes(status.ready_bytes))),

@@ -3,9 +3,12 @@
 //! Responses and errors may quote the payload, so nothing of a job is kept. A running job is left until its attempt ends,
 //! because it may still append a derived event that the erasure has to find.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
-use bowline_causation::CopyEraser;
-use bowline_store::{StoreError, StoredEvent, reading, writing};
+use bowline_causation::{CopyEraser, names};
+use bowline_store::sql::{Statement, dialects, sql};
+use bowline_store::{Engine, StoreError, StoredEvent, writing};
 use bowline_types::StreamId;
 use uuid::Uuid;
 
@@ -21,18 +24,24 @@ pub(crate) struct JobEraser {
 impl CopyEraser for JobEraser {
     async fn erase_copies(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
         let (engine, now) = (self.line.store.engine(), self.line.clock.now());
-        let events: Vec<Uuid> = events.iter().map(|event| event.envelope.event_id.uuid()).collect();
-        let jobs = reading!(&engine, jobs(stream, &events))?;
+        let mut jobs = jobs_of(&engine, stream, events).await?;
+        for first in events.iter().filter(|event| event.entity_version == 1) {
+            if (stream.store_id, first.envelope.entity_type.as_str())
+                == (names::APPROVALS_STORE, names::APPROVAL)
+            {
+                jobs.extend(notifications_of(&engine, stream, &first.envelope.entity_id).await?);
+            }
+        }
         if jobs.is_empty() {
             return Ok(());
         }
-        let dead: Vec<Uuid> = jobs.iter().filter(|(_, is_dead)| *is_dead).map(|(id, _)| *id).collect();
+        let dead: Vec<Uuid> = jobs.iter().filter(|(_, is_dead)| **is_dead).map(|(id, _)| *id).collect();
         if let Some(redis) = &self.redis
             && !dead.is_empty()
         {
             redis.unbury(&dead).await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         }
-        let ids: Vec<Uuid> = jobs.iter().map(|(id, _)| *id).collect();
+        let ids: Vec<Uuid> = jobs.keys().copied().collect();
         let deleted: Vec<Uuid> = writing!(engine, delete(&ids, now))?;
         let is_complete = deleted.len() == jobs.len();
         ordering::advance(&engine, deleted, now).await?;
@@ -43,31 +52,43 @@ impl CopyEraser for JobEraser {
     }
 }
 
+/// The jobs for events, each with whether it is a dead letter.
+async fn jobs_of(
+    engine: &Engine,
+    stream: StreamId,
+    events: &[StoredEvent],
+) -> Result<BTreeMap<Uuid, bool>, StoreError> {
+    let select = |ids: &str| {
+        format!(
+            "SELECT job_id, state = 'dead' AS is_dead FROM action_jobs
+             WHERE event_id {ids} AND stream_tenant_id = $2 AND stream_store_id = $3"
+        )
+    };
+    let select = dialects(select("IN (SELECT unhex(value) FROM json_each($1))"), select("= ANY($1)"));
+    let ids: Vec<Uuid> = events.iter().map(|event| event.envelope.event_id.uuid()).collect();
+    found(select.bind(ids).bind(stream.tenant_id).bind(stream.store_id), engine).await
+}
+
+/// The messages to people that mention an approval. One message covers several, and its job names only the last event.
+async fn notifications_of(
+    engine: &Engine,
+    stream: StreamId,
+    approval: &str,
+) -> Result<BTreeMap<Uuid, bool>, StoreError> {
+    let select = sql(
+        "SELECT job_id, state = 'dead' AS is_dead FROM action_jobs WHERE tenant_id = $1 AND owner_kind = 'person' AND event LIKE $2",
+    );
+    found(select.bind(stream.tenant_id).bind(format!("%{approval}%")), engine).await
+}
+
+async fn found(select: Statement, engine: &Engine) -> Result<BTreeMap<Uuid, bool>, StoreError> {
+    select.read(engine).await?.iter().map(|row| Ok((row.get("job_id")?, row.get("is_dead")?))).collect()
+}
+
 mod sqlite {
-    use bowline_store::tables::sqlite::fixed;
-    use bowline_types::{StreamId, Timestamp};
+    use bowline_types::Timestamp;
     use rusqlite::{Connection, Result};
     use uuid::Uuid;
-
-    pub(super) fn jobs(
-        connection: &Connection,
-        stream: StreamId,
-        events: &[Uuid],
-    ) -> Result<Vec<(Uuid, bool)>> {
-        let mut select = connection.prepare(
-            "SELECT job_id, state = 'dead' FROM action_jobs
-             WHERE event_id = ?1 AND stream_tenant_id = ?2 AND stream_store_id = ?3",
-        )?;
-        let mut jobs = Vec::new();
-        for event in events {
-            let mut rows =
-                select.query((event.as_bytes(), stream.tenant_id.as_bytes(), stream.store_id.as_bytes()))?;
-            while let Some(row) = rows.next()? {
-                jobs.push((Uuid::from_bytes(fixed(row, 0)?), row.get(1)?));
-            }
-        }
-        Ok(jobs)
-    }
 
     pub(super) fn delete(connection: &Connection, jobs: &[Uuid], now: Timestamp) -> Result<Vec<Uuid>> {
         let mut job = connection.prepare(
@@ -88,21 +109,9 @@ mod sqlite {
 }
 
 mod postgres {
-    use bowline_store::tables::postgres::Pool;
-    use bowline_types::{StreamId, Timestamp};
+    use bowline_types::Timestamp;
     use sqlx::{PgConnection, Result};
     use uuid::Uuid;
-
-    pub(super) async fn jobs(pool: &Pool, stream: StreamId, events: &[Uuid]) -> Result<Vec<(Uuid, bool)>> {
-        let sql = "SELECT job_id, state = 'dead' FROM action_jobs
-             WHERE event_id = ANY($1) AND stream_tenant_id = $2 AND stream_store_id = $3";
-        sqlx::query_as(sql)
-            .bind(events)
-            .bind(stream.tenant_id.uuid())
-            .bind(stream.store_id.uuid())
-            .fetch_all(pool)
-            .await
-    }
 
     pub(super) async fn delete(
         connection: &mut PgConnection,

@@ -3,9 +3,9 @@
 //! An event that the node must be able to read again keeps its payload and is reported. The plan is stored before anything is
 //! removed, because the links between events are in their payloads.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bowline_causation::{Journal, names};
+use bowline_causation::{Automation, CausedBy, Journal, call, names};
 use bowline_store::erasures::{Entity, Request, Subject};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, StoreId, StreamId, TenantId, public_tenant};
@@ -23,6 +23,9 @@ const EVENTS_MAX: usize = 5_000;
 const EFFECTS_MAX: usize = 1_000;
 /// Events that are read or erased at a time.
 pub(crate) const BATCH_EVENTS: usize = 64;
+
+pub(crate) const STEP_IS_RETAINED: &str =
+    "an approval is erased only whole, once it has ended: `bowline events erase --approval ID --whole`";
 
 /// The stored part of a request.
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,6 +56,8 @@ pub(crate) enum Treatment {
     /// The payload is erased, but an agent has received it.
     Message,
     Document,
+    /// A step or the outcome of an approval, which is erased only with all others.
+    Step,
     /// The payload stays for this reason.
     Retained(&'static str),
     /// The event stays, and has no data from other payloads.
@@ -68,7 +73,15 @@ impl Treatment {
             return Self::Bookkeeping;
         }
         match (envelope.stream.store_id, envelope.event_type.as_str()) {
-            (names::APPROVALS_STORE, names::APPROVAL_DOCUMENT) => Self::Document,
+            (names::APPROVALS_STORE, names::APPROVAL_ERASED) => Self::Bookkeeping,
+            (names::APPROVALS_STORE, names::APPROVAL_DOCUMENT) if !envelope.payload.is_removed() => {
+                Self::Document
+            }
+            (names::APPROVALS_STORE, _)
+                if [names::APPROVAL, names::APPROVAL_OUTCOME].contains(&&*envelope.entity_type) =>
+            {
+                Self::Step
+            }
             (names::APPROVALS_STORE, _) => Self::Retained("approvals and their proofs replay this event"),
             (names::JOURNAL_STORE, names::MESSAGE_ISSUED) => Self::Message,
             (
@@ -87,8 +100,11 @@ impl Treatment {
 
 /// Collects a request's events.
 pub(crate) struct Planner<'j> {
+    automation: &'j Automation,
     journal: &'j Journal,
     tenant_id: TenantId,
+    /// Whether each approval that the plan has met is erased whole.
+    approvals: BTreeMap<String, bool>,
     seen: BTreeSet<(StoreId, EventId)>,
     pub(crate) events: Vec<AffectedEvent>,
     /// What legal holds are checked against.
@@ -99,9 +115,18 @@ pub(crate) struct Planner<'j> {
 
 impl<'j> Planner<'j> {
     /// A planner for the events that are not among `known`.
-    pub(crate) fn new(journal: &'j Journal, tenant_id: TenantId, known: &[AffectedEvent]) -> Self {
+    pub(crate) fn new(automation: &'j Automation, tenant_id: TenantId, known: &[AffectedEvent]) -> Self {
         let seen = known.iter().map(|event| (event.store_id, event.event_id)).collect();
-        Self { journal, tenant_id, seen, events: Vec::new(), subjects: Vec::new(), streams: BTreeSet::new() }
+        Self {
+            automation,
+            journal: automation.journal(),
+            tenant_id,
+            approvals: BTreeMap::new(),
+            seen,
+            events: Vec::new(),
+            subjects: Vec::new(),
+            streams: BTreeSet::new(),
+        }
     }
 
     /// Selects one event. A document that is named directly is erased from every approval that has it.
@@ -116,7 +141,26 @@ impl<'j> Planner<'j> {
         Ok(())
     }
 
-    /// Selects an entity's events from a number on. Returns the number at which another request has to continue.
+    /// Selects a closed approval, and the call that it was requested for. Returns false if it has not ended.
+    pub(crate) async fn select_approval(&mut self, first: StoredEvent) -> Result<bool, StoreError> {
+        if !self.erases_approval(&first.envelope).await? {
+            return Ok(false);
+        }
+        if let Some(cause) = CausedBy::of(&first.envelope).and_then(|caused_by| caused_by.event)
+            && call::approval_id(cause.event_id) == first.envelope.event_id.uuid()
+            && let Some(request) = self.journal.get(self.tenant_id, cause.event_id).await?
+        {
+            self.select(request).await?;
+        }
+        if self.add(&first).await? {
+            Box::pin(self.follow(first)).await?;
+        }
+        Ok(true)
+    }
+
+    /// Selects an entity's events from a number on. Of an approval, that is only its documents.
+    ///
+    /// Returns the number at which another request has to continue.
     pub(crate) async fn select_entity(
         &mut self,
         stream: StreamId,
@@ -124,6 +168,9 @@ impl<'j> Planner<'j> {
         from: u64,
     ) -> Result<Option<u64>, StoreError> {
         self.subjects.push(Subject { stream, entity: entity.clone(), event: None });
+        if stream.store_id == names::APPROVALS_STORE {
+            self.approvals.insert(entity.entity_id.clone(), false);
+        }
         let query =
             Journal::entity_query(stream, &entity.entity_type, entity.entity_id.clone(), BATCH_EVENTS);
         let mut next = Some(from);
@@ -144,8 +191,9 @@ impl<'j> Planner<'j> {
     pub(crate) async fn follow(&mut self, first: StoredEvent) -> Result<(), StoreError> {
         let mut causes = VecDeque::from([first]);
         while let Some(cause) = causes.pop_front() {
-            let effects = self.journal.effects(self.tenant_id, &cause, EFFECTS_MAX).await?;
+            let mut effects = self.journal.effects(self.tenant_id, &cause, EFFECTS_MAX).await?;
             let mut is_truncated = effects.len() >= EFFECTS_MAX;
+            effects.extend(self.rest_of_approval(&cause).await?);
             for effect in effects {
                 if self.seen.len() >= EVENTS_MAX {
                     is_truncated = true;
@@ -180,24 +228,59 @@ impl<'j> Planner<'j> {
             Treatment::Payload => (true, None, None),
             Treatment::Message => (true, None, Some("the agent's mailbox, state and logs may have copies")),
             Treatment::Retained(reason) => (false, None, Some(reason)),
+            Treatment::Step if self.erases_approval(envelope).await? => (true, None, None),
+            Treatment::Step => (false, None, Some(STEP_IS_RETAINED)),
             Treatment::Document => {
-                let uploads = self.uploads(event).await?;
+                let (uploads, is_whole) = (self.uploads(event).await?, self.erases_approval(envelope).await?);
                 if uploads.iter().all(|upload| upload.envelope.entity_id == envelope.entity_id) {
-                    (false, Some(document_hash(event)?), None)
+                    (is_whole, Some(document_hash(event)?), None)
+                } else if is_whole {
+                    (true, None, Some("other approvals have the same document"))
                 } else {
-                    (
-                        false,
-                        None,
-                        Some(
-                            "other approvals have the same document; erase this event to delete it from all",
-                        ),
-                    )
+                    let remains =
+                        "other approvals have the same document; erase this event to delete it from all";
+                    (false, None, Some(remains))
                 }
             }
         };
         let remains = remains.map(str::to_owned);
         self.push(event, AffectedEvent { erases_payload, erases_document, remains, ..unaffected(event) });
         Ok(true)
+    }
+
+    async fn erases_approval(&mut self, step: &Envelope) -> Result<bool, StoreError> {
+        if let Some(known) = self.approvals.get(&step.entity_id) {
+            return Ok(*known);
+        }
+        let mut is_closed = false;
+        if let Ok(id) = step.entity_id.parse() {
+            for eraser in self.automation.erasers() {
+                is_closed |= eraser.may_erase_approval(self.tenant_id, id).await?;
+            }
+        }
+        self.approvals.insert(step.entity_id.clone(), is_closed);
+        Ok(is_closed)
+    }
+
+    /// All events of the approval that `first` begins. A step that follows an erased one cannot be found by its link.
+    async fn rest_of_approval(&self, first: &StoredEvent) -> Result<Vec<StoredEvent>, StoreError> {
+        let (envelope, mut events) = (&first.envelope, Vec::new());
+        if (envelope.stream.store_id, &*envelope.entity_type, first.entity_version)
+            != (names::APPROVALS_STORE, names::APPROVAL, 1)
+        {
+            return Ok(events);
+        }
+        for entity_type in [names::APPROVAL, names::APPROVAL_OUTCOME] {
+            let query =
+                Journal::entity_query(envelope.stream, entity_type, envelope.entity_id.clone(), BATCH_EVENTS);
+            let mut next = Some(1);
+            while let Some(from) = next {
+                let page = self.journal.line().store.read(ReadQuery { from, ..query.clone() }).await?;
+                events.extend(page.events);
+                next = page.next;
+            }
+        }
+        Ok(events)
     }
 
     fn push(&mut self, event: &StoredEvent, affected: AffectedEvent) {

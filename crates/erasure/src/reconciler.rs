@@ -116,10 +116,13 @@ impl Reconciler {
                     Box::pin(self.add_late_effects(request, details)).await?;
                 }
                 Stage::Archives => {
+                    let mut rewritten = Ok(());
                     for (stream, (_, numbers)) in payloads(request.stream.tenant_id, &details) {
-                        Box::pin(self.archiver.rewrite(stream, numbers)).await?;
+                        // A file that cannot be changed does not delay the others.
+                        rewritten = rewritten.and(Box::pin(self.archiver.rewrite(stream, numbers)).await);
                         Box::pin(self.note_unreferenced_files(stream, &mut details)).await?;
                     }
+                    rewritten?;
                     let stage = match engine.kind() {
                         EngineKind::Sqlite => Stage::Compaction,
                         EngineKind::Postgres => Stage::Complete,
@@ -175,7 +178,7 @@ impl Reconciler {
     /// Adds the events that were derived after the plan was made. The request moves on once none of them needs erasing.
     async fn add_late_effects(&self, mut request: Request, mut details: Details) -> Result<(), StoreError> {
         let (engine, tenant_id, known) = (self.engine(), request.stream.tenant_id, details.events.len());
-        let mut planner = Planner::new(self.automation.journal(), tenant_id, &details.events);
+        let mut planner = Planner::new(&self.automation, tenant_id, &details.events);
         for (stream, (ids, _)) in payloads(tenant_id, &details) {
             for id in ids {
                 let event = self.event(stream, id).await?;

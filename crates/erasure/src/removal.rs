@@ -46,7 +46,10 @@ impl Reconciler {
                     events.push(self.event(stream, *id).await?);
                 }
                 Box::pin(self.remove_payloads(stream, &events, details)).await?;
-                for eraser in self.automation.erasers() {
+                // Approvals turn their notifications into deliveries, so those need a second pass.
+                let (erasers, passes) =
+                    (self.automation.erasers(), 1 + usize::from(stream.store_id == names::APPROVALS_STORE));
+                for eraser in std::iter::repeat_n(&erasers, passes).flatten() {
                     let erased = eraser.erase_copies(stream, &events).await;
                     result = result.and(erased);
                 }

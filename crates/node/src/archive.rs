@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_archive::Config;
 use bowline_runtime::compute;
-use bowline_store::archive::ArchiveFiles;
+use bowline_store::archive::{ArchiveFiles, Revision};
 
-use crate::backup::{BackupError, Destination, DestinationOptions};
+use crate::backup::{Destination, DestinationOptions};
 use crate::encryption::{Identities, Recipients};
 
 const PLAIN: &str = "ndjson.gz";
@@ -55,7 +55,15 @@ impl ArchiveFiles for Storage {
         if self.recipients.is_empty() { PLAIN } else { ENCRYPTED }
     }
 
-    async fn put(&self, name: &str, mut content: Vec<u8>) -> Result<(), String> {
+    async fn revision(&self, name: &str) -> Result<Revision, String> {
+        in_time(self.destination.revision(name)).await
+    }
+
+    async fn delete_previous_versions(&self, name: &str) -> Result<(), String> {
+        in_time(self.destination.delete_previous_versions(name)).await
+    }
+
+    async fn put(&self, name: &str, mut content: Vec<u8>, expected: Revision) -> Result<(), String> {
         if name.ends_with(ENCRYPTED) {
             if self.recipients.is_empty() {
                 return Err("the file is encrypted, and archive.recipients is not set".to_owned());
@@ -63,7 +71,7 @@ impl ArchiveFiles for Storage {
             let recipients = self.recipients.clone();
             content = compute(move || recipients.encrypt(&content)).await.map_err(text)?.map_err(text)?;
         }
-        in_time(self.destination.put_path(name, content)).await
+        in_time(self.destination.put_path(name, content, expected)).await
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, String> {
@@ -89,7 +97,7 @@ impl ArchiveFiles for Storage {
     }
 }
 
-async fn in_time<T>(transfer: impl Future<Output = Result<T, BackupError>>) -> Result<T, String> {
+async fn in_time<T, E: std::fmt::Display>(transfer: impl Future<Output = Result<T, E>>) -> Result<T, String> {
     tokio::time::timeout(TRANSFER_TIMEOUT, transfer)
         .await
         .map_err(|_| "the transfer timed out")?

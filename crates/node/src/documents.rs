@@ -7,14 +7,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_approvals::{DocumentArchive, DocumentsConfig};
 use object_store::ObjectStoreExt as _;
-use object_store::aws::AmazonS3;
 use object_store::path::Path as Key;
 
-use crate::backup::{Destination, DestinationOptions};
+use crate::backup::{self, Destination, DestinationOptions, Versions, describe_bucket_error};
 
 #[derive(Debug)]
 struct Bucket {
-    bucket: Arc<AmazonS3>,
+    bucket: backup::Bucket,
     prefix: Key,
 }
 
@@ -28,7 +27,7 @@ pub(crate) fn open(config: &DocumentsConfig) -> Result<Arc<dyn DocumentArchive>,
         idle_timeout_secs: None,
     };
     match Destination::open(&options) {
-        Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket: bucket.store, prefix })),
+        Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket, prefix })),
         Ok(Destination::Folder(_)) => Err("must be s3://BUCKET/PREFIX".to_owned()),
         Err(error) => Err(error.to_string()),
     }
@@ -44,21 +43,22 @@ impl Bucket {
 #[async_trait]
 impl DocumentArchive for Bucket {
     async fn put(&self, key: &str, content: Vec<u8>) -> Result<(), String> {
-        let written = self.bucket.put(&self.object(key), content.into()).await;
+        let written = self.bucket.store.put(&self.object(key), content.into()).await;
         written.map(drop).map_err(|error| error.to_string())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, String> {
-        let found = match self.bucket.get(&self.object(key)).await {
+        let found = match self.bucket.store.get(&self.object(key)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(|error| error.to_string())?,
+            found => found.map_err(|error| describe_bucket_error(&error))?,
         };
         let content = found.bytes().await.map_err(|error| error.to_string())?;
         Ok(Some(content.into()))
     }
 
     async fn delete(&self, key: &str) -> Result<(), String> {
-        match self.bucket.delete(&self.object(key)).await {
+        self.bucket.delete_versions(&self.object(key), Versions::All).await?;
+        match self.bucket.store.delete(&self.object(key)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(error.to_string()),
         }

@@ -103,7 +103,13 @@ fn archive(config: &Config) -> bowline_archive::ArchivePart {
         #[cfg(feature = "consumers")]
         |engine, stream| Box::pin(bowline_consumers::tables::lowest_cursor(engine, stream)),
     ];
-    bowline_archive::ArchivePart::new(config.archive.clone(), cursors.to_vec())
+    let hooks: &[bowline_archive::BeforeRemoval] = &[
+        #[cfg(feature = "approvals")]
+        |engine, events| Box::pin(bowline_approvals::shrink_archived(engine, events)),
+        #[cfg(feature = "chain")]
+        |engine, events| Box::pin(bowline_chain::keep_spending(engine, events)),
+    ];
+    bowline_archive::ArchivePart::new(config.archive.clone(), cursors.to_vec(), hooks.to_vec())
 }
 
 /// Approvals, whose listener takes the credentials and keeps the limits of the main one.

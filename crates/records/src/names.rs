@@ -60,6 +60,10 @@ pub const APPROVAL_OUTCOME: &str = "approval_outcome";
 pub const CONVERSATION: &str = "conversation";
 /// The entity type under which the journal lists an event's effects.
 pub const CAUSE: &str = "cause";
+/// The entity type of the journal's marks of imports.
+pub const IMPORT: &str = "import";
+/// The last event of an approval that is erased. It states the outcome and has no personal data.
+pub const APPROVAL_ERASED: &str = "approval.erased";
 
 const fn id([a, b, c, d, e, f]: [u8; 6]) -> [u8; 16] {
     [b'b', b'o', b'w', b'l', b'i', b'n', 0x80, 0, 0x80, 0, a, b, c, d, e, f]

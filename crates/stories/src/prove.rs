@@ -39,12 +39,14 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
     let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
-    // An older verifier would reject a join, and would not compare a call with its approval.
+    // An older verifier would reject a join or an erased approval, and would not compare a call with its approval.
     let needs_format_3 = stored.iter().any(|StoredEvent { envelope, .. }| {
         let is_join_or_call = envelope.stream.store_id == names::JOURNAL_STORE
             && (envelope.event_type == Link::JOIN_EVENT
                 || envelope.event_type.starts_with(names::ACTION_PREFIX));
-        is_join_or_call || bowline_verify::approval::needs_format_3(envelope)
+        let is_erased_step =
+            envelope.stream.store_id == names::APPROVALS_STORE && envelope.payload.is_removed();
+        is_join_or_call || is_erased_step || bowline_verify::approval::needs_format_3(envelope)
     });
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,

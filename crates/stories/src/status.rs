@@ -244,7 +244,7 @@ pub(crate) fn open_approvals(story: &Story) -> Vec<EventId> {
     let mut open = Vec::new();
     for StoredEvent { envelope, .. } in steps {
         let Ok(id) = envelope.entity_id.parse::<EventId>() else { continue };
-        if envelope.entity_type == names::APPROVAL_OUTCOME {
+        if envelope.entity_type == names::APPROVAL_OUTCOME || envelope.payload.is_removed() {
             open.retain(|other| *other != id);
         } else if [APPROVAL_STARTED, "approval.transition"].contains(&envelope.event_type.as_str())
             && !open.contains(&id)

@@ -93,7 +93,7 @@ const LAYERS: &[Row] = &[
     Row {
         name: ARCHIVE,
         layer: 2,
-        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+        may_use: &[TYPES, RECORDS, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
     },
     Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, CAUSATION, PART] },
     Row {

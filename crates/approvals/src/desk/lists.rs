@@ -87,6 +87,24 @@ impl Matcher {
 }
 
 impl Desk {
+    /// Replaces the shrunken rows among `bodies` with their requests.
+    async fn with_archived(
+        &self,
+        tenant_id: TenantId,
+        bodies: Vec<String>,
+    ) -> Result<Vec<String>, StoreError> {
+        let mut whole = Vec::with_capacity(bodies.len());
+        for body in bodies {
+            match tables::retention::archived_id(&body) {
+                Some(id) => {
+                    whole.extend(self.at_head::<Instance>(tenant_id, id).await?.as_ref().map(super::payload))
+                }
+                None => whole.push(body),
+            }
+        }
+        Ok(whole)
+    }
+
     /// A page of workflows, and [`Listing::before`] of the next one.
     pub(crate) async fn workflows(
         &self,
@@ -178,6 +196,7 @@ impl Desk {
             let bodies =
                 tables::list(&self.0.engine, tenant_id, EntryKind::Approval, listing.clone()).await?;
             let (is_last, matcher) = (bodies.len() < listing.limit, Arc::clone(&matcher));
+            let bodies = self.with_archived(tenant_id, bodies).await?;
             let rows = compute(move || {
                 bodies.iter().map(|body| (body.len(), matcher.check(body))).collect::<Vec<_>>()
             });

@@ -276,6 +276,14 @@ impl Desk {
         let caller = self.acting_as(tenant_id, person, Method::Password).await?;
         let ids = digest.notices.iter().map(|notice| notice.approval_id).collect();
         let mut readable: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
+        for index in (0..digest.notices.len()).rev() {
+            let id = digest.notices[index].approval_id;
+            if !readable.iter().any(|request| request.id == id)
+                && self.absence(tenant_id, id).await.status() == 410
+            {
+                digest.notices.remove(index);
+            }
+        }
         readable.retain(|request| caller.may_read(request));
         digest.notices.retain(|notice| {
             let request = readable.iter().find(|request| request.id == notice.approval_id);

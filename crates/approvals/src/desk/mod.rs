@@ -42,6 +42,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bowline_causation::Journal;
 use bowline_deliveries::ActionRules;
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
 use bowline_runtime::{OpaqueArc, RotatingKey, SecretsKeys};
@@ -49,7 +50,7 @@ use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, 
 use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};
 use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, sign_envelope};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 pub(crate) use self::carry::{CARRIED_TABLES, PeopleCarrier};
@@ -203,7 +204,7 @@ impl Desk {
         query.entity =
             Some(EntityFilter { entity_type: entity_type.to_owned(), entity_id: Some(id.to_string()) });
         let page = self.0.line.reader.read(query).await?;
-        check_intact(&page.events)?;
+        check_intact(&self.0.engine, &page.events).await?;
         Ok((page.events, page.next))
     }
 
@@ -251,7 +252,25 @@ impl Desk {
         {
             instance.reroute(affiliation);
         }
-        found.filter(|instance| caller.may_read(instance)).ok_or_else(|| Refusal::not_found("approval"))
+        match found {
+            Some(instance) if caller.may_read(&instance) => Ok(instance),
+            Some(_) => Err(Refusal::not_found("approval")),
+            None => Err(self.absence(caller.tenant_id, id).await),
+        }
+    }
+
+    /// Why an approval has no state: it does not exist, or it has been erased.
+    async fn absence(&self, tenant_id: TenantId, id: Uuid) -> Refusal {
+        let erased = self.line().store.event(stream_of(tenant_id), Journal::erased_approval_id(id)).await;
+        match erased.and_then(|event| event.as_ref().map(Journal::payload::<Value>).transpose()) {
+            Ok(Some(statement)) => {
+                let status = statement["status"].as_str().unwrap_or("unknown");
+                let message = format!("this approval has been erased; its last status was {status}");
+                Refusal::new(410, "APPROVAL_ERASED", message).with(json!({ "status": status }))
+            }
+            Ok(None) => Refusal::not_found("approval"),
+            Err(error) => error.into(),
+        }
     }
 
     /// Every event of an approval, in order.

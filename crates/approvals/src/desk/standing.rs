@@ -90,7 +90,7 @@ impl Desk {
     pub(super) async fn up_to_date(&self, tenant_id: TenantId, id: Uuid) -> Result<Instance, Refusal> {
         for _ in 0..RACES_MAX {
             let found: Option<Instance> = self.at_head(tenant_id, id).await?;
-            let mut instance = found.ok_or_else(|| Refusal::not_found("approval"))?;
+            let Some(mut instance) = found else { return Err(self.absence(tenant_id, id).await) };
             if self.is_overdue(&instance) {
                 Box::pin(self.tick(tenant_id, id, self.now())).await?;
             } else if let Some(affiliation) = self.directory(tenant_id).assess(&mut instance).await? {

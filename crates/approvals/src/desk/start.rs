@@ -104,7 +104,11 @@ impl Desk {
         // The first event has the approval's id, so that `explain` finds the approval by it.
         let written =
             self.write(caller, EventId::new(id), Statement { payload, ..statement(id, &record) }).await?;
-        written.map(|written| begun(id, &record, &written)).transpose()
+        let Some(written) = written else {
+            let absence = self.absence(caller.tenant_id, id).await;
+            return if absence.status() == 404 { Ok(None) } else { Err(absence) };
+        };
+        begun(id, &record, &written).map(Some)
     }
 
     async fn find_started(
@@ -117,6 +121,9 @@ impl Desk {
         else {
             return Ok(None);
         };
+        if first.envelope.payload.is_removed() {
+            return Err(self.absence(caller.tenant_id, id).await);
+        }
         let record: Record =
             parse_foreign(first.envelope.payload.text().as_bytes()).map_err(StoreError::damaged)?;
         let is_same = matches!(&record.action, Action::Start { workflow_id, title, data, .. }

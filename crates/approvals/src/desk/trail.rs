@@ -27,7 +27,7 @@ impl Desk {
         let mut query = ReadQuery::from(stream_of(tenant_id), after.saturating_add(1), limit);
         query.bytes_max = PAGE_BYTES;
         let page = self.line().reader.read(query).await?;
-        check_intact(&page.events)?;
+        check_intact(&self.0.engine, &page.events).await?;
         let mut lines = Vec::with_capacity(page.events.len());
         for event in &page.events {
             // These events name a state by its number, and only their approval has its name.

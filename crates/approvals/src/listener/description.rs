@@ -18,12 +18,13 @@ use super::{api, beside_api};
 use crate::refusal::Refused;
 
 /// The refusals of a step on an approval or a workflow, beside those that every credential may get.
-const OF_STEPS: [(&str, &str); 4] = [
+const OF_STEPS: [(&str, &str); 5] = [
     (
         "403",
         "`FORBIDDEN`: the caller lacks permission; `details.allowedTransitions` lists the permitted transitions",
     ),
     ("404", "`NOT_FOUND`: the resource does not exist or is not visible to the caller"),
+    ("410", "`APPROVAL_ERASED`: the approval has been erased"),
     (
         "409",
         "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry; \

@@ -25,7 +25,7 @@ pub(crate) const PENDING: &str = "SELECT tenant_id, body FROM approval_entries
      WHERE kind = 1 AND status IN ('PENDING_APPROVAL', 'ESCALATED')";
 
 /// Every request.
-pub(crate) const REQUESTS: &str = "SELECT tenant_id, body FROM approval_entries WHERE kind = 1";
+pub(crate) const REQUESTS: &str = r#"SELECT tenant_id, body FROM approval_entries WHERE kind = 1 AND body NOT LIKE '{"rowFormat":3,"archived":%'"#;
 
 /// The changes to people and workflows as `[number, entity ID, payload]`, in SQLite's and in PostgreSQL's dialect.
 pub(crate) const CHANGES: [&str; 2] = [

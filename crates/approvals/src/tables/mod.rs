@@ -8,6 +8,7 @@ pub(crate) mod messages;
 pub(crate) mod people;
 mod postgres;
 pub(crate) mod repair;
+pub(crate) mod retention;
 mod sqlite;
 
 use bowline_store::tables::postgres::refuse;
@@ -131,7 +132,7 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, StoreError> {
         .map_err(|error| StoreError::damaged(format!("cannot read an approvals row: {error}")))
 }
 
-/// An approval or a workflow, as far as the projection is.
+/// An approval or a workflow, as far as the projection is. An archived approval is absent.
 pub(crate) async fn find<E: Entity>(
     engine: &Engine,
     tenant_id: TenantId,
@@ -139,7 +140,7 @@ pub(crate) async fn find<E: Entity>(
 ) -> Result<Option<E>, StoreError> {
     let kind = E::KIND;
     let body: Option<String> = reading!(engine, body(tenant_id, kind, id))?;
-    body.as_deref().map(parse).transpose()
+    body.as_deref().filter(|body| retention::archived_id(body).is_none()).map(parse).transpose()
 }
 
 /// The approvals or workflows of these ids that are there, as far as the projection is.
@@ -150,7 +151,7 @@ pub(crate) async fn find_all<E: Entity>(
 ) -> Result<Vec<E>, StoreError> {
     let kind = E::KIND;
     let bodies: Vec<String> = reading!(engine, bodies(tenant_id, kind, &ids))?;
-    bodies.iter().map(|body| parse(body)).collect()
+    bodies.iter().filter(|body| retention::archived_id(body).is_none()).map(|body| parse(body)).collect()
 }
 
 /// The approval whose decision has that hash.

@@ -12,7 +12,7 @@ use bowline_conformance::events::{agent_key, append_at, at, draft, new_stream, s
 use bowline_line::{CommitRange, Dependencies, Handle, Service, own_key_id};
 use bowline_runtime::{ManualClock, Shutdown, Tasks};
 use bowline_store::CommitmentOrigin;
-use bowline_store::archive::{self, ArchiveFiles, Policy};
+use bowline_store::archive::{self, ArchiveFiles, Policy, Revision};
 use bowline_types::{CommandId, StreamId};
 use bowline_ves::{Draft, VerifiedEvent};
 
@@ -39,7 +39,15 @@ impl ArchiveFiles for MemoryFiles {
         "gz"
     }
 
-    async fn put(&self, name: &str, mut content: Vec<u8>) -> Result<(), String> {
+    async fn revision(&self, _: &str) -> Result<Revision, String> {
+        Ok(Revision::Unknown)
+    }
+
+    async fn delete_previous_versions(&self, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn put(&self, name: &str, mut content: Vec<u8>, _: Revision) -> Result<(), String> {
         match *self.fault.lock().unwrap() {
             Some(Fault::Unreachable) => return Err("unreachable".to_owned()),
             Some(Fault::LosesWrites) => return Ok(()),

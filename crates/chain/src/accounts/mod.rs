@@ -8,6 +8,7 @@ mod deploy;
 mod evidence;
 mod recovery;
 mod settler;
+mod spending;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
 use bowline_runtime::OpaqueArc;
-use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, Secret, TenantId};
 use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ use tokio::sync::{OnceCell, OwnedMutexGuard};
 use self::call::Call;
 pub(crate) use self::deploy::Deployment;
 pub use self::deploy::{Change, DeploymentSimulation};
+pub use self::spending::keep_spending;
+use self::spending::{SPENDING, Spending};
 use crate::execution::{self, AccountState, cost_max};
 use crate::rpc::Refusal;
 use crate::service::Chain;
@@ -34,8 +37,6 @@ use crate::{
     Account, Action, ChainCode, ChainId, Height, SignedTransaction, Transaction, TxId, unique_valid_until,
 };
 
-/// The entity type under which the journal lists one day's transactions.
-const SPENDING: &str = "chain_spending";
 const PAGE_EVENTS: usize = 500;
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -69,17 +70,6 @@ pub(crate) struct Accounts {
     unsettled: Mutex<Vec<(TenantId, EventId)>>,
     /// The furthest peer's height when this process first signed.
     peers_height: OnceCell<Height>,
-}
-
-/// What this process has read of one day's transactions.
-#[derive(Debug, Default)]
-struct Spending {
-    day: String,
-    spent: u128,
-    count: u64,
-    last_sequence_number: u64,
-    /// The latest request to the faucet.
-    top_up: Option<TxId>,
 }
 
 /// The payload of `contract.signed`.
@@ -291,27 +281,7 @@ impl Accounts {
         );
         let mut spending = lock.lock_owned().await;
         let day = format!("{:.10}", self.chain.clock.now().to_string());
-        if spending.day != day {
-            *spending = Spending { day: day.clone(), ..Spending::default() };
-        }
-        let query = Journal::entity_query(Journal::stream(tenant_id), SPENDING, day, PAGE_EVENTS);
-        let mut next = Some(spending.last_sequence_number + 1);
-        while let Some(from) = next {
-            let page = self
-                .journal
-                .line()
-                .store
-                .read(ReadQuery { from, bytes_max: PAGE_BYTES, ..query.clone() })
-                .await?;
-            for event in &page.events {
-                let Signed { gas_limit, gas_price, call, .. } = Journal::payload(event)?;
-                spending.spent += u128::from(gas_limit) * u128::from(gas_price)
-                    + u128::from(call.map_or(0, |call| call.value));
-                (spending.count, spending.last_sequence_number) =
-                    (event.entity_version, event.receipt.sequence_number);
-            }
-            next = page.next;
-        }
+        spending.catch_up(&self.journal, tenant_id, day).await?;
         Ok(spending)
     }
 

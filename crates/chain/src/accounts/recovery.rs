@@ -57,12 +57,7 @@ impl Accounts {
                 .receipts(query.clone())
                 .map_err(|error| ActionError::Interrupted(error.to_string()))?;
             for (_, receipt) in page.receipts {
-                if self
-                    .journal
-                    .get(tenant_id, Journal::pointer_id(&receipt.id.0.to_string()))
-                    .await?
-                    .is_some()
-                {
+                if self.journal.contains(tenant_id, Journal::pointer_id(&receipt.id.0.to_string())).await? {
                     return Ok(());
                 }
                 let (_, signed) = self.executed(receipt.id).await?;

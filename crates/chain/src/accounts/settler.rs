@@ -9,7 +9,7 @@ use std::time::Duration;
 use bowline_causation::call::request_id;
 use bowline_causation::calls::ACTION_INITIATOR;
 use bowline_causation::{ActionError, Automation, CausedBy, Journal, names};
-use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_store::{ReadQuery, StoreError, StoredEvent, archive};
 use bowline_types::{EventId, TenantId};
 use tokio::time::Instant;
 
@@ -62,7 +62,14 @@ impl Accounts {
                         bytes_max: PAGE_BYTES,
                         ..ReadQuery::from(head.stream, from, PAGE_EVENTS)
                     })
-                    .await?;
+                    .await;
+                // An archive outage must not keep new calls from being settled.
+                if let Err(StoreError::ArchiveUnavailable(_)) = page {
+                    next = Some(archive::stream(&store.engine(), head.stream).await?.through + 1)
+                        .filter(|local| *local > from);
+                    continue;
+                }
+                let page = page?;
                 page.events
                     .iter()
                     .for_each(|event| self.watch(head.stream.tenant_id, event.envelope.event_id));

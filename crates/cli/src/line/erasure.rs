@@ -50,6 +50,9 @@ pub(super) struct Selection {
 pub(crate) struct EraseOptions {
     #[command(flatten)]
     selection: Selection,
+    /// Erase the whole approval once it has ended: its steps, outcome events, notifications and call
+    #[arg(long, requires = "approval")]
+    whole: bool,
     /// Why; this text is permanent, so leave out personal data
     #[arg(long, value_name = "TEXT")]
     reason: String,
@@ -129,9 +132,13 @@ async fn warn_of_restores(context: &Context, client: &Client, stream: Option<Str
 }
 
 async fn erase_selection(context: &Context, options: EraseOptions) -> Outcome {
-    let Some((stream, body)) = Box::pin(options.selection.resolve(context, &options.reason)).await? else {
+    let Some((stream, mut body)) = Box::pin(options.selection.resolve(context, &options.reason)).await?
+    else {
         return Ok(Exit::Done);
     };
+    if options.whole {
+        body["whole"] = true.into();
+    }
     let client = context.client()?;
     let planned = submit(&client, stream, body.clone(), true).await?;
     let Some(what) = summary(&planned) else {

@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use bowline_causation::names::{APPROVAL, APPROVALS_STORE};
 use bowline_http::{Action, ApiError, JsonBody, Params, PathParams, Principal, StreamQuery, limit};
 use bowline_store::Permission;
 use bowline_store::erasures::{self, Hold, Request, SaveOutcome, Stage};
+use bowline_store::features::{self, Feature};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::{audit, check_reason, find_event, parse_entity};
-use crate::plan::{Details, Planner, Treatment};
+use crate::plan::{Details, Planner, STEP_IS_RETAINED, Treatment};
 use crate::reconciler::Reconciler;
 use crate::responses::{ErasurePage, ErasureStatus};
 
@@ -38,6 +40,9 @@ pub(super) struct NewErasure {
     /// Report the effect without erasing anything.
     #[serde(default)]
     dry_run: bool,
+    /// For an approval that has ended: erase its steps, outcome events, notifications and call, not only its documents.
+    #[serde(default)]
+    whole: bool,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -88,6 +93,9 @@ pub(super) async fn create(
             Some(hold) => Err(held(hold)),
             None => Ok(Json(ErasureStatus { id: None, ..response })),
         };
+    }
+    if details.events.iter().any(|event| event.erases_payload && event.store_id == APPROVALS_STORE) {
+        features::require(&engine, Feature::APPROVAL_ERASURE).await?;
     }
     if let SaveOutcome::Held(hold) = erasures::save(&engine, request, planner.subjects).await? {
         return Err(held(&hold));
@@ -145,9 +153,27 @@ async fn plan(
         return Err(ApiError::field("tenant_id", "the events of a public chain cannot be erased"));
     }
     let entity = parse_entity(new.entity_type, new.entity_id)?;
-    let mut planner = Planner::new(reconciler.automation.journal(), stream.tenant_id, &[]);
+    let mut planner = Planner::new(&reconciler.automation, stream.tenant_id, &[]);
     let (mut rejected_events, mut next) = (Vec::new(), None);
     match (new.event_id, &entity, new.from) {
+        (None, Some(entity), None)
+            if new.whole && (stream.store_id, &*entity.entity_type) == (APPROVALS_STORE, APPROVAL) =>
+        {
+            let id = entity
+                .entity_id
+                .parse()
+                .map_err(|_| ApiError::field("entity_id", "is not an approval's ID"))?;
+            let first = find_event(reconciler, stream, id).await?;
+            if first.envelope.entity_type != APPROVAL || !Box::pin(planner.select_approval(first)).await? {
+                return Err(ApiError::field(
+                    "entity_id",
+                    "is not an approval that has ended; decide or cancel it first",
+                ));
+            }
+        }
+        _ if new.whole => {
+            return Err(ApiError::field("whole", "applies only to an approval, without `from`"));
+        }
         (Some(event_id), None, None) => {
             let event = find_event(reconciler, stream, event_id).await?;
             check_erasable(Treatment::of(&event.envelope))?;
@@ -177,6 +203,7 @@ async fn plan(
 fn check_erasable(treatment: Treatment) -> Result<(), ApiError> {
     let reason = match treatment {
         Treatment::Payload | Treatment::Message | Treatment::Document => return Ok(()),
+        Treatment::Step => STEP_IS_RETAINED,
         Treatment::Retained(reason) => reason,
         Treatment::Bookkeeping => "it is the node's record of an erasure or another operation",
     };

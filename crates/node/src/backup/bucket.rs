@@ -7,11 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bowline_store::archive::Revision;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::aws::AmazonS3;
+use object_store::client::HttpClient;
 use object_store::path::Path as Key;
-use object_store::{Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, Result};
+use object_store::{
+    Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, Result, UpdateVersion,
+};
 
 /// Consecutive attempts without progress after which a transfer fails.
 const ATTEMPTS_MAX: u32 = 5;
@@ -22,13 +26,38 @@ type Chunks = BoxStream<'static, Result<Bytes>>;
 #[derive(Debug, Clone)]
 pub struct Bucket {
     pub(crate) store: Arc<AmazonS3>,
+    pub(super) http: HttpClient,
     idle_timeout: Duration,
     has_responded: Arc<AtomicBool>,
 }
 
 impl Bucket {
-    pub(super) fn new(store: AmazonS3, idle_timeout: Duration) -> Self {
-        Self { store: Arc::new(store), idle_timeout, has_responded: Arc::default() }
+    pub(super) fn new(store: AmazonS3, http: HttpClient, idle_timeout: Duration) -> Self {
+        Self { store: Arc::new(store), http, idle_timeout, has_responded: Arc::default() }
+    }
+
+    pub(super) async fn revision(&self, key: &Key) -> Result<Revision> {
+        match self.retry(|| self.store.head(key)).await {
+            Ok(object) => Ok(object.e_tag.map_or(Revision::Unknown, Revision::Tagged)),
+            Err(Error::NotFound { .. }) => Ok(Revision::Absent),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes an object unless it has changed. A server without conditional writes overwrites it.
+    pub(super) async fn put_if(&self, key: &Key, bytes: Bytes, expected: Revision) -> Result<()> {
+        let mode = match expected {
+            Revision::Unknown => PutMode::Overwrite,
+            Revision::Absent => PutMode::Create,
+            Revision::Tagged(tag) => PutMode::Update(UpdateVersion { e_tag: Some(tag), version: None }),
+        };
+        let put = || async {
+            match self.store.put_opts(key, bytes.clone().into(), mode.clone().into()).await {
+                Err(error) if is_not_implemented(&error) => self.store.put(key, bytes.clone().into()).await,
+                result => result,
+            }
+        };
+        self.retry(put).await.map(drop)
     }
 
     /// Repeats a request after transport and server errors. The backoffs add up to one idle timeout.
@@ -60,6 +89,25 @@ impl Bucket {
         let mut chunks = self.store.get_opts(key, options).await?.into_stream();
         let empty = || Error::Generic { store: "S3", source: "the response ended early".into() };
         Ok((chunks.try_next().await?.ok_or_else(empty)?, chunks))
+    }
+}
+
+fn is_not_implemented(error: &Error) -> bool {
+    matches!(error, Error::NotImplemented { .. }) || error.to_string().contains("501 Not Implemented")
+}
+
+/// The error, with the remedy if the bucket's own words do not suggest it.
+pub(crate) fn describe_bucket_error(error: &Error) -> String {
+    match error {
+        Error::PermissionDenied { path, .. } if error.to_string().contains("InvalidObjectState") => {
+            format!(
+                "{path} is in cold storage; restore it, or move it to a storage class with immediate retrieval"
+            )
+        }
+        Error::Precondition { path, .. } | Error::AlreadyExists { path, .. } => {
+            format!("{path} was changed by another writer, and was not overwritten")
+        }
+        _ => error.to_string(),
     }
 }
 

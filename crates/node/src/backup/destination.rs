@@ -7,16 +7,18 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bowline_store::archive::Revision;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::idle_timeout::IdleTimeout;
 use super::upload::{Upload, abort_if_marker};
-use super::{BackupError, BackupId, Bucket};
+use super::{BackupError, BackupId, Bucket, Versions};
+use crate::config::sends_checksums;
 
 /// The default of `backup.idle_timeout_secs`.
 pub(crate) const IDLE_TIMEOUT_SECS: u64 = 30;
@@ -97,22 +99,31 @@ impl Destination {
             ..RetryConfig::default()
         });
         if let Some(endpoint) = &options.endpoint {
-            builder = builder.with_endpoint(endpoint);
+            // This key takes precedence over both `AWS_ENDPOINT_URL` and `AWS_ENDPOINT_URL_S3`.
+            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
         }
+        let endpoint = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
+        let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
         // An address without TLS was set on purpose.
-        let endpoint = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
         if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
             builder = builder.with_allow_http(true);
+        }
+        // A bucket with Object Lock rejects an upload that has no checksum.
+        if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() && sends_checksums() {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
         if let Some(region) = &options.region {
             builder = builder.with_region(region);
         }
+        let connector = IdleTimeout::new(idle);
         let bucket = builder
-            .with_http_connector(IdleTimeout(idle))
+            .with_http_connector(connector.clone())
             .build()
             .map_err(|error| refuse(error.to_string()))?;
+        let http =
+            connector.last_client().ok_or_else(|| refuse("the bucket has no HTTP client".to_owned()))?;
         let prefix = Key::parse(prefix.trim_matches('/')).map_err(|error| refuse(error.to_string()))?;
-        Ok(Self::Bucket { bucket: Bucket::new(bucket, idle), prefix })
+        Ok(Self::Bucket { bucket: Bucket::new(bucket, http, idle), prefix })
     }
 
     /// The folder of a backup, for a destination that is one.
@@ -183,7 +194,12 @@ impl Destination {
     }
 
     /// Atomically creates or replaces a small file below the destination. A folder must exist, since it may be a mount point.
-    pub(crate) async fn put_path(&self, name: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+    pub(crate) async fn put_path(
+        &self,
+        name: &str,
+        bytes: Vec<u8>,
+        expected: Revision,
+    ) -> Result<(), BackupError> {
         match self {
             Self::Folder(root) => {
                 tokio::fs::metadata(root).await.map_err(BackupError::io(root))?;
@@ -208,10 +224,30 @@ impl Destination {
                 sink.finish().await?;
                 tokio::fs::remove_dir(&attempts).await.map_err(BackupError::io(&attempts))
             }
+            Self::Bucket { bucket, prefix } => Ok(bucket
+                .put_if(&name.split('/').fold(prefix.clone(), Key::join), bytes.into(), expected)
+                .await?),
+        }
+    }
+
+    /// What [`Self::put_path`] compares before it replaces this file.
+    pub(crate) async fn revision(&self, name: &str) -> Result<Revision, BackupError> {
+        match self {
+            Self::Folder(_) => Ok(Revision::Unknown),
             Self::Bucket { bucket, prefix } => {
-                let (key, bytes) = (name.split('/').fold(prefix.clone(), Key::join), Bytes::from(bytes));
-                bucket.retry(|| bucket.store.put(&key, bytes.clone().into())).await?;
-                Ok(())
+                Ok(bucket.revision(&name.split('/').fold(prefix.clone(), Key::join)).await?)
+            }
+        }
+    }
+
+    /// Deletes what a versioned bucket has kept of a file's earlier contents.
+    pub(crate) async fn delete_previous_versions(&self, name: &str) -> Result<(), String> {
+        match self {
+            Self::Folder(_) => Ok(()),
+            Self::Bucket { bucket, prefix } => {
+                bucket
+                    .delete_versions(&name.split('/').fold(prefix.clone(), Key::join), Versions::Previous)
+                    .await
             }
         }
     }

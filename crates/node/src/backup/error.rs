@@ -22,7 +22,7 @@ pub enum BackupError {
         problem: String,
     },
     /// The bucket refused, or is unavailable.
-    #[error("the bucket: {0}")]
+    #[error("the bucket: {}", super::describe_bucket_error(.0))]
     Bucket(#[from] object_store::Error),
     /// A file or folder.
     #[error("{path}: {cause}")]

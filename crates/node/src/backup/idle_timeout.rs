@@ -4,6 +4,7 @@
 //! use a second client, with a timer that restarts whenever the connection accepts another chunk.
 
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -23,16 +24,32 @@ const CHUNK_BYTES: usize = 64 << 10;
 const RESPONSE_TIMEOUTS: u32 = 4;
 
 /// Creates clients with this idle timeout.
-#[derive(Debug)]
-pub(super) struct IdleTimeout(pub(super) Duration);
+#[derive(Debug, Clone)]
+pub(super) struct IdleTimeout {
+    idle: Duration,
+    last: Arc<Mutex<Option<HttpClient>>>,
+}
+
+impl IdleTimeout {
+    pub(super) fn new(idle: Duration) -> Self {
+        Self { idle, last: Arc::default() }
+    }
+
+    /// The bucket's own client, with its proxy and TLS options: a builder creates it after those that fetch credentials.
+    pub(super) fn last_client(&self) -> Option<HttpClient> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
 
 impl HttpConnector for IdleTimeout {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let options = options.clone().with_timeout_disabled().with_read_timeout(self.0);
+        let options = options.clone().with_timeout_disabled().with_read_timeout(self.idle);
         let standard = ReqwestConnector::default().connect(&options)?;
         let uploads = upload_client(&options)
             .map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
-        Ok(HttpClient::new(Client { standard, uploads, idle: self.0 }))
+        let client = HttpClient::new(Client { standard, uploads, idle: self.idle });
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
+        Ok(client)
     }
 }
 

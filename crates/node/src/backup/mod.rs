@@ -24,6 +24,10 @@ mod tolerance;
 mod transfer;
 mod upload;
 mod verify;
+mod versions;
+
+pub(crate) use self::bucket::describe_bucket_error;
+pub(crate) use self::versions::Versions;
 
 pub(crate) use self::background::BackgroundBackups;
 pub use self::bucket::Bucket;

@@ -5,6 +5,7 @@
 //! One transaction moves the boundary, indexes a segment and deletes its rows. This module does not decide what is archived.
 
 mod keys;
+mod organizations;
 pub(crate) mod postgres;
 mod reader;
 mod segment;
@@ -18,8 +19,9 @@ use bowline_ves::Hash;
 
 use self::keys::IndexEntry;
 pub(crate) use self::keys::IndexKey;
+pub use self::organizations::{organization_policies, organization_policy, set_organization_policy};
 pub(crate) use self::reader::{Location, SegmentReader, entity_at, entity_latest, page, resolve};
-pub use self::reader::{attach, erasure_record, files, verify};
+pub use self::reader::{attach, erasure_record, files, has_current_erasures, verify};
 pub use self::segment::{Segment, compress};
 use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
@@ -37,8 +39,14 @@ pub trait ArchiveFiles: Debug + Send + Sync + 'static {
     /// The extension of new files, which determines whether they are encrypted.
     fn extension(&self) -> &'static str;
 
-    /// Creates or replaces a file. It MUST be atomic, and durable when it returns.
-    async fn put(&self, name: &str, content: Vec<u8>) -> Result<(), String>;
+    /// The file's current revision.
+    async fn revision(&self, name: &str) -> Result<Revision, String>;
+
+    /// Creates or replaces a file, unless its revision is no longer `expected`. It MUST be atomic, and durable when it returns.
+    async fn put(&self, name: &str, content: Vec<u8>, expected: Revision) -> Result<(), String>;
+
+    /// Deletes the earlier contents that the storage has kept of a file. It MUST fail if one remains.
+    async fn delete_previous_versions(&self, name: &str) -> Result<(), String>;
 
     /// The content that was put. A missing file is an error.
     async fn get(&self, name: &str) -> Result<Vec<u8>, String>;
@@ -51,8 +59,19 @@ pub trait ArchiveFiles: Debug + Send + Sync + 'static {
     async fn list(&self, folder: &str) -> Result<Vec<String>, String>;
 }
 
+/// The state of a file that a write expects to replace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Revision {
+    /// The storage cannot compare revisions.
+    Unknown,
+    /// There is no such file.
+    Absent,
+    /// The file has this entity tag.
+    Tagged(String),
+}
+
 /// How much of a stream stays in the database. An event is due once it exceeds either limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Policy {
     /// The age of the oldest local event.
     pub keep_secs: Option<u64>,
@@ -120,6 +139,14 @@ pub async fn set_policy(engine: &Engine, stream: StreamId, policy: Policy) -> Re
         features::require(engine, Feature::ARCHIVE).await?;
     }
     writing!(engine, set_policy(stream, policy))
+}
+
+/// Adds a stream to the catalog without changing its policy.
+pub async fn register(engine: &Engine, stream: StreamId) -> Result<(), StoreError> {
+    if reading!(engine, entry(stream))?.is_some() {
+        return Ok(());
+    }
+    set_policy(engine, stream, Policy::default()).await
 }
 
 /// Sets [`ArchivedStream::source_limit`].

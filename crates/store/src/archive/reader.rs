@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bowline_runtime::{FairSemaphore, compute};
 use bowline_types::{StreamId, TenantId};
@@ -23,6 +23,8 @@ const CONCURRENT_LOADS_MAX: usize = 4;
 /// Shorter than the request timeout, so that a bucket that hangs produces this module's error.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A segment's digest and the number of its erased events.
 type CacheKey = (Hash, usize);
 
@@ -32,6 +34,7 @@ pub(crate) struct SegmentReader {
     loads: FairSemaphore<TenantId>,
     /// The most recently used segment is first.
     cache: Mutex<VecDeque<(CacheKey, Arc<Contents>)>>,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 /// The result of looking up an event ID in the database.
@@ -48,6 +51,7 @@ impl Default for SegmentReader {
             files: OnceLock::new(),
             loads: FairSemaphore::new(CONCURRENT_LOADS_MAX),
             cache: Mutex::default(),
+            last_warning: Mutex::default(),
         }
     }
 }
@@ -81,6 +85,17 @@ impl SegmentReader {
         cache.truncate(CACHED_SEGMENTS_MAX);
     }
 
+    /// Background work retries quietly, so the outage that delays it is logged here.
+    fn report(&self, error: &StoreError) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(error, StoreError::ArchiveUnavailable(_))
+            && last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            *last = Some(Instant::now());
+            tracing::warn!(component = "archive", %error, "Cannot read archived events; work that needs them waits");
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, VecDeque<(CacheKey, Arc<Contents>)>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,6 +126,20 @@ pub async fn verify(engine: &Engine, segment: &Segment) -> Result<VerifiedSegmen
         events: contents.events,
         erased: contents.erasures.into_keys().collect(),
     })
+}
+
+/// Whether a segment's file verifies and has the database's record of every erasure, so that it need not be rewritten.
+pub async fn has_current_erasures(engine: &Engine, segment: &Segment) -> Result<bool, StoreError> {
+    let erased = erasures::records(engine, segment.stream, segment.start..=segment.end).await?;
+    let compared = async {
+        let (file, contents) = decode(segment, download(engine, segment).await?).await?;
+        let is_current = erased.iter().all(|(number, record)| contents.erasures.get(number) == Some(record));
+        Ok(is_current && verify_signatures(engine, segment, file).await.map(|_| true)?)
+    };
+    match Box::pin(compared).await {
+        Err(StoreError::ArchiveUnavailable(_)) => Ok(false),
+        other => other,
+    }
 }
 
 /// The erasure event that an archive file has for an event. A database restored from an older backup does not know it.
@@ -278,7 +307,8 @@ async fn load(
         Ok::<_, StoreError>(contents)
     };
     let loaded = tokio::time::timeout(LOAD_TIMEOUT, Box::pin(loading)).await;
-    let contents = loaded.map_err(|_| segment.unavailable("the read timed out"))??;
+    let loaded = loaded.unwrap_or_else(|_| Err(segment.unavailable("the read timed out")));
+    let contents = loaded.inspect_err(|error| reader.report(error))?;
     Ok((segment, contents))
 }
 

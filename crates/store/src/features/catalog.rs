@@ -100,6 +100,12 @@ impl Feature {
     pub const STORY_CONTROL: Self = Self { name: "story_control", since: Release::CURRENT };
     /// Passkeys, and workflows that require them. Version 0.3.0 would let a password decide.
     pub const PASSKEYS: Self = Self { name: "passkeys", since: Release::CURRENT };
+    /// Archival policies of whole organizations. Version 0.3.0 cannot read the rows of archived approvals.
+    pub const ORGANIZATION_ARCHIVE: Self = Self { name: "organization_archive", since: Release::CURRENT };
+    /// Erased approvals, which version 0.3.0 would report as damaged.
+    pub const APPROVAL_ERASURE: Self = Self { name: "approval_erasure", since: Release::CURRENT };
+    /// An inbound source that also accepts its previous secret.
+    pub const INBOUND_ROTATION: Self = Self { name: "inbound_rotation", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

@@ -58,6 +58,11 @@ impl ContentCheck {
     ) -> Result<(), String> {
         self.calls.check(position, listed.cause, envelope)?;
         match (envelope.stream.store_id, envelope.entity_type.as_str(), envelope.event_type.as_str()) {
+            // Only the node's statement remains of an erased approval, and the step's summary says so.
+            (names::APPROVALS_STORE, _, _) if envelope.payload.is_removed() => require(
+                envelope.entity_id.parse().is_ok_and(|id| !self.approvals.contains_key(&id)),
+                "only a part of its approval was erased",
+            ),
             (names::APPROVALS_STORE, names::APPROVAL, _) => {
                 let record = replay::parse_record(envelope)?;
                 require(record.actor.key == listed.public_key, "its actor's key did not sign it")?;

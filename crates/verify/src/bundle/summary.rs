@@ -28,6 +28,14 @@ impl Narrator {
         let via = CausedBy::of(envelope).and_then(|caused_by| caused_by.via);
         let via = via.map_or_else(|| "node".to_owned(), |via| via.to_string());
         let sentence = match (stream.store_id, event_type.as_str()) {
+            (names::APPROVALS_STORE, _)
+                if envelope.payload.is_removed() && entity_type == names::APPROVAL_OUTCOME =>
+            {
+                let outcome = event_type.trim_start_matches("approval.");
+                format!(
+                    "The node states that the request ended: {outcome}. It was erased, so its decisions are not proven"
+                )
+            }
             _ if envelope.payload.is_removed() && stream.tenant_id != public_tenant() => {
                 format!(
                     "Signer {source_agent_id} signed `{event_type}` for {entity_type} {entity_id}; its payload was erased"

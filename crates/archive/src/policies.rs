@@ -1,0 +1,62 @@
+//! Finds the policy that applies to each stream: its own, or else that of its organization.
+
+use std::collections::BTreeMap;
+
+use bowline_store::archive::{self, ArchivedStream, Policy};
+use bowline_store::{HeadsQuery, StoreError, StreamHead};
+use bowline_types::{StreamId, TenantId};
+
+use crate::Archiver;
+
+const PAGE_STREAMS: usize = 1_000;
+
+impl Archiver {
+    pub(crate) async fn entry(&self, stream: StreamId) -> Result<ArchivedStream, StoreError> {
+        let inherited = archive::organization_policy(&self.engine(), stream.tenant_id).await?;
+        Ok(inherit(archive::stream(&self.engine(), stream).await?, inherited))
+    }
+
+    /// The streams that have a policy or archived events, ascending.
+    pub(crate) async fn entries(&self) -> Result<Vec<ArchivedStream>, StoreError> {
+        let mut entries = self.catalog().await?;
+        for (tenant_id, policy) in archive::organization_policies(&self.engine()).await? {
+            for entry in self.streams_under(tenant_id, policy, &entries).await? {
+                entries.insert(entry.stream, entry);
+            }
+        }
+        Ok(entries
+            .into_values()
+            .filter(|entry| entry.through > 0 || entry.policy != Policy::default())
+            .collect())
+    }
+
+    pub(crate) async fn catalog(&self) -> Result<BTreeMap<StreamId, ArchivedStream>, StoreError> {
+        Ok(archive::streams(&self.engine()).await?.into_iter().map(|entry| (entry.stream, entry)).collect())
+    }
+
+    /// All streams of an organization as they are under its `policy`.
+    pub(crate) async fn streams_under(
+        &self,
+        tenant_id: TenantId,
+        policy: Policy,
+        catalog: &BTreeMap<StreamId, ArchivedStream>,
+    ) -> Result<Vec<ArchivedStream>, StoreError> {
+        let (mut entries, mut after) = (Vec::new(), None);
+        loop {
+            let query = HeadsQuery { tenant_id: Some(tenant_id), after, limit: PAGE_STREAMS };
+            let heads = self.line.store.heads(query).await?;
+            for &StreamHead { stream, .. } in &heads {
+                let unlisted = ArchivedStream { stream, through: 0, policy, source_limit: None };
+                entries.push(catalog.get(&stream).map_or(unlisted, |entry| inherit(*entry, policy)));
+            }
+            after = heads.last().map(|head| head.stream);
+            if heads.len() < PAGE_STREAMS {
+                return Ok(entries);
+            }
+        }
+    }
+}
+
+fn inherit(entry: ArchivedStream, policy: Policy) -> ArchivedStream {
+    if entry.policy == Policy::default() { ArchivedStream { policy, ..entry } } else { entry }
+}

@@ -1,0 +1,44 @@
+//! The archival policies of whole organizations. One applies to each of its tenant's streams that has no policy of its own.
+
+use bowline_types::TenantId;
+
+use super::Policy;
+use crate::features::{self, Feature};
+use crate::sql::sql;
+use crate::{Engine, StoreError, shared_records};
+
+const PREFIX: &str = "archive/policy/";
+
+/// Every organization that has a policy.
+pub async fn organization_policies(engine: &Engine) -> Result<Vec<(TenantId, Policy)>, StoreError> {
+    let decode = |(name, value): (String, String)| {
+        Ok((name.trim_start_matches(PREFIX).parse().map_err(StoreError::damaged)?, parse(&value)?))
+    };
+    shared_records::list(engine, PREFIX).await?.into_iter().map(decode).collect()
+}
+
+/// One organization's policy; the default if it has none.
+pub async fn organization_policy(engine: &Engine, tenant_id: TenantId) -> Result<Policy, StoreError> {
+    let record = shared_records::get(engine, &format!("{PREFIX}{tenant_id}")).await?;
+    Ok(record.as_deref().map(parse).transpose()?.unwrap_or_default())
+}
+
+/// Replaces an organization's policy. The default removes it.
+pub async fn set_organization_policy(
+    engine: &Engine,
+    tenant_id: TenantId,
+    policy: Policy,
+) -> Result<(), StoreError> {
+    let name = format!("{PREFIX}{tenant_id}");
+    if policy == Policy::default() {
+        return sql("DELETE FROM shared_records WHERE name = $1").bind(name).write(engine).await.map(drop);
+    }
+    features::require(engine, Feature::ORGANIZATION_ARCHIVE).await?;
+    let upsert =
+        sql("INSERT INTO shared_records VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = $2");
+    upsert.bind(name).bind(serde_json::json!(policy).to_string()).write(engine).await.map(drop)
+}
+
+fn parse(value: &str) -> Result<Policy, StoreError> {
+    serde_json::from_str(value).map_err(StoreError::damaged)
+}
