@@ -46,6 +46,9 @@ enum Command {
         /// The store that receives the events [default: the source's current store, or a new one]
         #[arg(long, value_name = "UUID")]
         store: Option<StoreId>,
+        /// Also accept the replaced secret for this long, such as 24h [default: it stops working at once]
+        #[arg(long, value_name = "AGE", value_parser = crate::archive::parse_age)]
+        keep_previous: Option<u64>,
         #[command(flatten)]
         organization: OrganizationArgs,
     },
@@ -65,10 +68,16 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         Command::List(organization) => {
             show(context, organization, Call::get(&["api", "v1", "inbound-sources"])).await?
         }
-        Command::Set { name, sender, secret_file, store, organization } => {
+        Command::Set { name, sender, secret_file, store, keep_previous, organization } => {
             let secret = read_secret(&secret_file)
                 .map_err(|error| Failure::usage(format!("cannot read {}: {error}", secret_file.display())))?;
-            let body = |secret: &str| json!({ "format": sender, "secret": secret, "store_id": store });
+            let body = |secret: &str| {
+                let mut body = json!({ "format": sender, "secret": secret, "store_id": store });
+                if let Some(secs) = keep_previous {
+                    body["keep_previous_secs"] = secs.into();
+                }
+                body
+            };
             let call = Call::put(&path(&name), &body(secret.trim()))?.shown_as(&body("********"))?;
             show(context, organization, call).await?;
         }

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::formats::Request;
 use crate::source::Source;
 
-const KEPT_HEADERS: [&str; 4] = ["content-type", "ce-", "webhook-id", "x-github-"];
+const KEPT_HEADERS: [&str; 5] = ["content-type", "ce-", "webhook-id", "svix-id", "x-github-"];
 
 /// Valid on both engines.
 const FAILING: &str = "SELECT substr(event_type, 9), count(*) FROM dead_letter_events

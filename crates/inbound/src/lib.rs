@@ -13,6 +13,7 @@ mod formats;
 mod part;
 pub mod responses;
 mod routes;
+mod shared_keys;
 mod source;
 mod tables;
 

@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::formats::{Message, hmac};
+use crate::shared_keys::SharedKeys;
 
 /// A stored source.
 #[derive(Debug, Clone)]
@@ -71,17 +72,17 @@ impl Source {
 }
 
 impl NodeKey {
-    pub(crate) fn seal(&self, agent_id: AgentId, shared_key: &[u8]) -> Result<Vec<u8>, SealError> {
-        self.0.seal(shared_key, &context(agent_id))
+    pub(crate) fn seal(&self, agent_id: AgentId, keys: &SharedKeys) -> Result<Vec<u8>, SealError> {
+        self.0.seal(&keys.encode(), &context(agent_id))
     }
 
-    /// The shared key and the signing key. The second depends on the first, so a new secret replaces a revoked signing key.
-    pub(crate) fn open(&self, source: &Source) -> Option<(impl AsRef<[u8]> + use<>, SecretKey)> {
+    /// The shared keys and the signing key. The second depends on the first, so a new secret replaces a revoked signing key.
+    pub(crate) fn open(&self, source: &Source) -> Option<(SharedKeys, SecretKey)> {
         let context = context(source.agent_id());
-        let shared_key = self.0.open(&source.sealed_key, &context).ok()?;
+        let keys = SharedKeys::decode(&self.0.open(&source.sealed_key, &context).ok()?)?;
         // A rotation of the node's key must not replace a revoked signing key.
-        let seed = hmac(&self.0.original(), &context, &shared_key)?;
-        Some((shared_key, SecretKey::from_seed(seed)))
+        let seed = hmac(&self.0.original(), &context, &keys.current)?;
+        Some((keys, SecretKey::from_seed(seed)))
     }
 }
 

@@ -70,9 +70,9 @@ struct Annotation {
 impl Parse for Annotation {
     fn parse(input: ParseStream<'_>) -> syn::Result<Self> {
         let method: Ident = input.parse()?;
-        let known = ["Get", "Put", "Post", "Delete", "Patch"];
+        let known = ["Get", "Put", "Post", "Delete", "Patch", "Options"];
         let Some(variant) = known.into_iter().find(|variant| method == variant.to_lowercase()) else {
-            return Err(syn::Error::new(method.span(), "expected get, put, post, delete or patch"));
+            return Err(syn::Error::new(method.span(), "expected get, put, post, delete, patch or options"));
         };
         let mut path = None;
         while !input.is_empty() {

@@ -19,11 +19,15 @@ struct Definition {
     format: String,
     secret: String,
     store_id: Option<StoreId>,
+    keep_previous_secs: Option<u32>,
 }
 
 pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
-    let Definition { name, format, secret, store_id } = resource.parse()?;
-    let body = json!({ "format": format, "secret": secret, "store_id": store_id });
+    let Definition { name, format, secret, store_id, keep_previous_secs } = resource.parse()?;
+    let mut body = json!({ "format": format, "secret": secret, "store_id": store_id });
+    if let Some(secs) = keep_previous_secs {
+        body["keep_previous_secs"] = secs.into();
+    }
     let compared: &[&str] = if store_id.is_some() { &["format", "store_id"] } else { &["format"] };
     let (stored, desired) = (api.find(Kind::InboundSource, &name).await?, select(&body, compared));
     let plan =

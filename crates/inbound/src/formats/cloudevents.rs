@@ -1,6 +1,7 @@
 //! The HTTP binding of CloudEvents 1.0.
 //!
-//! An event in binary mode is converted to the JSON format, so that triggers see the same fields in both modes. Batches are rejected.
+//! An event in binary mode is converted to the JSON format, so that triggers see the same fields in both modes. Each event of a batch is handled
+//! like a request in structured mode.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,29 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::Request;
 
+const BATCH_EVENTS_MAX: usize = 1_000;
+
+/// A request for each event, if this one is a batch.
+pub(crate) fn batch<'r>(request: &Request<'r>) -> Option<Result<Vec<Request<'r>>, String>> {
+    let single = |event: &'r RawValue| Request {
+        headers: BTreeMap::from([("content-type", "application/cloudevents+json")]),
+        query: "",
+        body: event.get().as_bytes(),
+    };
+    (media_type(request) == "application/cloudevents-batch+json").then(|| {
+        match serde_json::from_slice::<Vec<&RawValue>>(request.body) {
+            Ok(events) if events.len() <= BATCH_EVENTS_MAX => Ok(events.into_iter().map(single).collect()),
+            _ => Err(format!("a batch must be a JSON array of up to {BATCH_EVENTS_MAX} events")),
+        }
+    })
+}
+
 pub(super) fn is_structured(request: &Request<'_>) -> Result<bool, String> {
     match media_type(request).strip_prefix("application/cloudevents") {
         None => Ok(false),
         Some("+json") => Ok(true),
         Some(_) => {
-            Err("send one event per request, as application/cloudevents+json or in binary mode".to_owned())
+            Err("send application/cloudevents+json, application/cloudevents-batch+json, or an event in binary mode".to_owned())
         }
     }
 }

@@ -7,12 +7,14 @@ mod cloudevents;
 mod numbers;
 mod signatures;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::cloudevents::batch;
 pub(crate) use self::signatures::hmac;
 
 /// GitHub's default content type is a form with the JSON in this single field.
@@ -31,6 +33,8 @@ pub(crate) enum Format {
 pub(crate) struct Request<'r> {
     /// By lowercase name.
     pub(crate) headers: BTreeMap<&'r str, &'r str>,
+    /// The query string.
+    pub(crate) query: &'r str,
     pub(crate) body: &'r [u8],
 }
 
@@ -96,7 +100,7 @@ impl Format {
                 (id, key, member("type")?, object.text("subject"))
             }
             Self::StandardWebhooks => {
-                let id = header("webhook-id")?;
+                let id = request.webhook_header("id").ok_or("the header webhook-id is missing")?.to_owned();
                 (id.clone(), id, object.text("type").unwrap_or_else(|| "received".to_owned()), None)
             }
             Self::GitHub => {
@@ -117,6 +121,26 @@ impl Format {
 impl Request<'_> {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).copied().filter(|value| !value.is_empty())
+    }
+
+    /// A header of Standard Webhooks. Svix, from which that standard comes, has its own prefix.
+    fn webhook_header(&self, name: &str) -> Option<&str> {
+        let prefix = if self.header("webhook-signature").is_some() || self.header("svix-id").is_none() {
+            "webhook"
+        } else {
+            "svix"
+        };
+        self.header(&format!("{prefix}-{name}"))
+    }
+
+    /// The bearer token in the `Authorization` header, or else in the query's `access_token`.
+    pub(crate) fn bearer_token(&self) -> Option<Cow<'_, str>> {
+        let in_header = self.header("authorization").and_then(|value| value.split_once(' '));
+        if let Some((_, token)) = in_header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) {
+            return Some(token.trim_start().into());
+        }
+        let token = self.query.split('&').find_map(|pair| pair.strip_prefix("access_token="))?;
+        percent_decode(token.as_bytes()).decode_utf8().ok()
     }
 }
 

@@ -37,12 +37,15 @@ impl Format {
 
     /// Whether the sender has the key. Of several signatures, one must be valid.
     pub(crate) fn authenticates(self, request: &Request<'_>, key: &[u8], now_secs: i64) -> bool {
+        if self == Self::CloudEvents {
+            return request.bearer_token().is_some_and(|token| token.as_bytes().ct_eq(key).into());
+        }
         self.proofs(request, key, now_secs).is_some_and(|(expected, offered)| {
             offered.iter().any(|proof| proof.as_bytes().ct_eq(&expected).into())
         })
     }
 
-    /// The expected signature or token, and the offered ones. None if a header is missing or the timestamp is out of range.
+    /// The expected signature, and the offered ones. None if a header is missing or the timestamp is out of range.
     fn proofs<'r>(
         self,
         request: &'r Request<'_>,
@@ -53,15 +56,12 @@ impl Format {
             |time: &str| time.parse::<i64>().is_ok_and(|secs| secs.abs_diff(now_secs) <= CLOCK_SKEW_SECS_MAX);
         let sign = |prefix: &str| hmac(key, prefix.as_bytes(), request.body);
         match self {
-            Self::CloudEvents => {
-                let (scheme, token) = request.header("authorization")?.split_once(' ')?;
-                scheme.eq_ignore_ascii_case("bearer").then(|| (key.to_vec(), vec![token.trim_start()]))
-            }
+            Self::CloudEvents => None,
             Self::StandardWebhooks => {
-                let id = request.header("webhook-id")?;
-                let time = request.header("webhook-timestamp").filter(|time| is_recent(time))?;
+                let id = request.webhook_header("id")?;
+                let time = request.webhook_header("timestamp").filter(|time| is_recent(time))?;
                 let offered = request
-                    .header("webhook-signature")?
+                    .webhook_header("signature")?
                     .split(' ')
                     .filter_map(|item| item.strip_prefix("v1,"));
                 Some((STANDARD.encode(sign(&format!("{id}.{time}."))?).into_bytes(), offered.collect()))

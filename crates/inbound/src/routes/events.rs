@@ -5,7 +5,8 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderValue, Uri};
+use axum::response::IntoResponse;
 use bowline_http::{Access, ApiError, Data, Guest, PathParams, RawBody, data};
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
 use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
@@ -15,7 +16,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::InboundRoutes;
-use crate::formats::{Format, Request};
+use crate::formats::{Format, Request, batch};
 use crate::source::Source;
 use crate::{dead_letters, tables};
 
@@ -37,13 +38,21 @@ pub(super) struct InboundReceipt {
     is_duplicate: bool,
 }
 
-/// Receive a CloudEvent or a signed webhook. The source's secret authenticates the request; API keys are not accepted.
+/// The event of a message, or those of a batch of CloudEvents.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub(super) enum InboundReceipts {
+    One(InboundReceipt),
+    Batch(Vec<InboundReceipt>),
+}
+
+/// Receive CloudEvents or a signed webhook. The source's secret authenticates the request; API keys are not accepted.
 #[utoipa::path(post, path = "/api/v1/inbound/{organization_id}/{name}", operation_id = "receive_inbound_event", tag = "inbound",
     security(()),
     params(("organization_id" = String, Path, description = "The organization"), ("name" = String, Path, description = "The source")),
     request_body(content = serde_json::Value, content_type = "application/json", description = "The message, in the source's format"),
     responses(
-    (status = 200, description = "The event is durable", body = Data<InboundReceipt>),
+    (status = 200, description = "The event is durable, or all events of a batch are", body = Data<InboundReceipts>),
     (status = 400, description = "The message is malformed, or the line rejected the event"),
     (status = 401, description = "`INVALID_TOKEN`: an unknown source, or an invalid signature, timestamp or token"),
     (status = 403, description = "The source's signing key is revoked"),
@@ -58,52 +67,139 @@ pub(super) async fn receive(
     PathParams((organization, name)): PathParams<(String, String)>,
     headers: HeaderMap,
     incoming: axum::extract::Request,
-) -> Result<Json<Data<InboundReceipt>>, ApiError> {
-    let line = &state.line;
+) -> Result<Json<Data<InboundReceipts>>, ApiError> {
+    let (line, uri) = (&state.line, incoming.uri().clone());
     let RawBody(body) = RawBody::read_up_to(incoming, BODY_BYTES_MAX).await?;
-    let tenant_id = organization.parse().map_err(|_| unauthenticated())?;
+    let request = request(&headers, &uri, &body);
+    let sender = authenticate(&state, (&organization, name), &request).await?;
+    let singles = match batch(&request).filter(|_| sender.format == Format::CloudEvents) {
+        None => {
+            return Box::pin(take(&sender, (&access, &guest), &request))
+                .await
+                .map(InboundReceipts::One)
+                .map(data);
+        }
+        Some(Ok(singles)) => singles,
+        Some(Err(problem)) => {
+            guest.admit(sender.source.stream.tenant_id).await?;
+            dead_letters::keep(line, &sender.source, (None, &request), &problem).await?;
+            return Err(ApiError::new(Code::InvalidRequestBody, problem));
+        }
+    };
+    let (mut receipts, mut rejection) = (Vec::new(), None);
+    for (index, single) in singles.iter().enumerate() {
+        match Box::pin(take(&sender, (&access, &guest), single)).await {
+            Ok(receipt) => receipts.push(receipt),
+            // A sender does not repeat a rejected batch, so the valid events after this one must not be lost.
+            Err(error) if matches!(error.code().http_status(), 400 | 403 | 409 | 413) => {
+                rejection.get_or_insert_with(|| {
+                    ApiError::new(error.code(), format!("event {index} of the batch: {}", error.message()))
+                });
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    rejection.map_or(Ok(data(InboundReceipts::Batch(receipts))), Err)
+}
+
+/// Confirm that this URL accepts CloudEvents: the validation handshake of their webhook specification.
+#[utoipa::path(options, path = "/api/v1/inbound/{organization_id}/{name}", operation_id = "validate_inbound_source", tag = "inbound",
+    security(()),
+    params(("organization_id" = String, Path, description = "The organization"), ("name" = String, Path, description = "The source"),
+        ("WebHook-Request-Origin" = String, Header, description = "The sending system")),
+    responses(
+    (status = 200, description = "`WebHook-Allowed-Origin` names the sending system"),
+    (status = 400, description = "`WebHook-Request-Origin` is missing"),
+    (status = 401, description = "`INVALID_TOKEN`: the request has a token, and it is not the source's")))]
+pub(super) async fn handshake(
+    State(state): State<InboundRoutes>,
+    _: Guest,
+    PathParams((organization, name)): PathParams<(String, String)>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, ApiError> {
+    let origin = headers.get("webhook-request-origin").cloned();
+    let origin = origin.ok_or_else(|| {
+        ApiError::new(Code::InvalidRequestBody, "the header WebHook-Request-Origin is missing")
+    })?;
+    // Not every sender authenticates the handshake. Without a token, the response does not reveal whether the source exists.
+    let request = request(&headers, &uri, &[]);
+    if request.bearer_token().is_some() {
+        authenticate(&state, (&organization, name), &request).await?;
+    }
+    let constant = HeaderValue::from_static;
+    Ok([
+        ("webhook-allowed-origin", origin),
+        ("webhook-allowed-rate", constant("*")),
+        ("allow", constant("POST, OPTIONS")),
+    ])
+}
+
+/// A source whose secret a request has proven.
+struct Sender<'s> {
+    line: &'s Handle,
+    source: Source,
+    format: Format,
+    signing_key: SecretKey,
+}
+
+async fn authenticate<'s>(
+    state: &'s InboundRoutes,
+    (organization, name): (&str, String),
+    request: &Request<'_>,
+) -> Result<Sender<'s>, ApiError> {
+    let (line, tenant_id) = (&state.line, organization.parse().map_err(|_| unauthenticated())?);
     let source =
         tables::list(&line.store.engine(), tenant_id, Some(name)).await?.pop().ok_or_else(unauthenticated)?;
-    let (format, (shared_key, signing_key)) =
+    let (format, (keys, signing_key)) =
         Format::parse(&source.format).zip(state.key.open(&source)).ok_or_else(|| unreadable(&source))?;
-    let (request, now) = (request(&headers, &body), line.clock.now());
-    if !format.authenticates(&request, shared_key.as_ref(), now.micros() / 1_000_000) {
-        return Err(unauthenticated());
-    }
+    let now = line.clock.now();
+    let is_authentic =
+        keys.valid_at(now).any(|key| format.authenticates(request, key, now.micros() / 1_000_000));
+    if is_authentic { Ok(Sender { line, source, format, signing_key }) } else { Err(unauthenticated()) }
+}
+
+/// Appends one message, or keeps it as a dead letter.
+async fn take(
+    sender: &Sender<'_>,
+    (access, guest): (&Access, &Guest),
+    request: &Request<'_>,
+) -> Result<InboundReceipt, ApiError> {
+    let &Sender { line, ref source, format, ref signing_key } = sender;
+    let (tenant_id, now) = (source.stream.tenant_id, line.clock.now());
     // GitHub does not retry, so its messages are kept even above the rate limit.
     let admission = match guest.admit(tenant_id).await {
         Err(error) if format != Format::GitHub => return Err(error),
         admission => admission,
     };
-    let message =
-        format.message(&request).map_err(|problem| ApiError::new(Code::InvalidRequestBody, problem));
+    let message = format.message(request).map_err(|problem| ApiError::new(Code::InvalidRequestBody, problem));
     let event_id = message.as_ref().ok().map(|message| source.event_id(message));
     // Checked first, because a schema that was added since could reject the redelivery.
     if let Some(event_id) = event_id
-        && let Some(receipt) = find_duplicate(line, &source, event_id).await?
+        && let Some(receipt) = find_duplicate(line, source, event_id).await?
     {
-        return Ok(data(receipt));
+        return Ok(receipt);
     }
     let signed = async {
         admission?;
-        let draft = source.draft(message?, key_id(line, &source, &signing_key).await?, now);
-        check_size(&access, draft.payload.len())?;
-        sign_envelope(draft, &signing_key).map_err(|rejection| rejected(&rejection))
+        let draft = source.draft(message?, key_id(line, source, signing_key).await?, now);
+        check_size(access, draft.payload.len())?;
+        sign_envelope(draft, signing_key).map_err(|rejection| rejected(&rejection))
     };
     match signed.await {
-        Ok(envelope) => append(line, &source, envelope).await.map(data),
+        Ok(envelope) => append(line, source, envelope).await,
         Err(error) => {
-            dead_letters::keep(line, &source, (event_id, &request), error.message()).await?;
+            dead_letters::keep(line, source, (event_id, request), error.message()).await?;
             Err(error)
         }
     }
 }
 
-fn request<'r>(headers: &'r HeaderMap, body: &'r [u8]) -> Request<'r> {
+fn request<'r>(headers: &'r HeaderMap, uri: &'r Uri, body: &'r [u8]) -> Request<'r> {
     let headers = headers
         .iter()
         .filter_map(|(name, value)| Some((name.as_str(), str::from_utf8(value.as_bytes()).ok()?)));
-    Request { headers: headers.collect(), body }
+    Request { headers: headers.collect(), query: uri.query().unwrap_or_default(), body }
 }
 
 async fn key_id(line: &Handle, source: &Source, key: &SecretKey) -> Result<u32, ApiError> {

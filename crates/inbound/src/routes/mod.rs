@@ -23,5 +23,5 @@ pub(crate) fn routes() -> Routes<InboundRoutes> {
         .with(routes!(sources::list))
         .with(routes!(sources::put, sources::delete))
         .with(routes!(sources::check))
-        .with(routes!(events::receive))
+        .with(routes!(events::receive, events::handshake))
 }

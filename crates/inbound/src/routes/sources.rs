@@ -9,17 +9,19 @@ use bowline_http::{
     Action, ApiError, Data, JsonBody, List, Member, PathParams, QuotaDemand, WriteCheck, check_features, data,
 };
 use bowline_store::Permission;
-use bowline_store::features::Feature;
-use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId};
+use bowline_store::features::{self, Feature};
+use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::InboundRoutes;
 use crate::formats::Format;
+use crate::shared_keys::SharedKeys;
 use crate::source::{Source, agent_id};
 use crate::tables::{self, SOURCES_MAX};
 
 const NAME_BYTES_MAX: usize = 64;
+const OVERLAP_SECS_MAX: u32 = 30 * 86_400;
 
 /// A source's definition.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -33,6 +35,9 @@ pub(super) struct InboundSourceRequest {
     /// The store that receives the events. Defaults to the source's current store; a new source gets its own.
     #[schema(value_type = Option<String>, format = "uuid")]
     store_id: Option<StoreId>,
+    /// Seconds for which the replaced secret stays valid, up to 30 days. By default it stops working at once.
+    #[serde(default)]
+    keep_previous_secs: u32,
 }
 
 /// A source of inbound events.
@@ -96,11 +101,22 @@ pub(super) async fn put(
     let tenant_id = member.one(Permission::Admin)?;
     let shared_key = validate(&name, &request)?;
     let (engine, agent_id) = (state.line.store.engine(), agent_id(tenant_id, &name));
+    let current = tables::list(&engine, tenant_id, Some(name.clone())).await?.pop();
+    let before = current
+        .as_ref()
+        .filter(|source| source.format == request.format)
+        .and_then(|source| state.key.open(source));
+    let overlap_micros = i64::from(request.keep_previous_secs) * 1_000_000;
+    let overlap_end = (overlap_micros > 0)
+        .then(|| Timestamp::from_micros(state.line.clock.now().micros() + overlap_micros));
+    let keys = SharedKeys::replacing(before.map(|(keys, _)| keys), shared_key, overlap_end);
+    if keys.previous.is_some() {
+        features::require(&engine, Feature::INBOUND_ROTATION).await?;
+    }
     let sealed_key = state
         .key
-        .seal(agent_id, &shared_key)
+        .seal(agent_id, &keys)
         .map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
-    let current = tables::list(&engine, tenant_id, Some(name.clone())).await?.pop();
     let store_id = request.store_id.or(current.map(|source| source.stream.store_id));
     let stream = StreamId::new(tenant_id, store_id.unwrap_or(StoreId::new(agent_id.uuid())));
     let source = Source { stream, name, format: request.format, sealed_key };
@@ -174,6 +190,8 @@ fn validate(name: &str, request: &InboundSourceRequest) -> Result<Vec<u8>, ApiEr
     let format = Format::parse(&request.format).ok_or_else(|| {
         ApiError::field("format", format!("must be one of {}", Format::ALL.map(Format::as_str).join(", ")))
     })?;
-
+    if request.keep_previous_secs > OVERLAP_SECS_MAX {
+        return Err(ApiError::field("keep_previous_secs", format!("must be at most {OVERLAP_SECS_MAX}")));
+    }
     format.key(request.secret.reveal()).map_err(|problem| ApiError::field("secret", problem))
 }
