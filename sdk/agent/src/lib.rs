@@ -41,6 +41,8 @@ mod buffer;
 pub mod context;
 mod draft;
 mod failure;
+#[cfg(feature = "std")]
+mod finite;
 #[cfg(target_arch = "wasm32")]
 mod heap;
 #[cfg(target_arch = "wasm32")]

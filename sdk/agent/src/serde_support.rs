@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::{FromJson, Json, ToJson};
 use crate::{log, Buffer, Error};
 
-/// Sends or stores any serde type: `message.answer(&Serde(&invoice))`. Panics if the value has no JSON form.
+/// Sends or stores any serde type: `message.answer(&Serde(&invoice))`. Panics if the value has no JSON form, as an infinite float has none.
 pub struct Serde<T>(pub T);
 
 impl<'a> Json<'a> {
@@ -23,7 +23,7 @@ impl<'a> Json<'a> {
 
 impl<T: Serialize> ToJson for Serde<T> {
     fn write_json(&self, out: &mut Buffer) {
-        out.push(&serde_json::to_vec(&self.0).expect("the value has no JSON form"));
+        out.push(&crate::finite::to_vec(&self.0).expect("the value has no JSON form"));
     }
 }
 

@@ -5,6 +5,8 @@
 //! value of another type.
 
 #[cfg(feature = "alloc")]
+#[cfg(feature = "std")]
+mod finite;
 mod owned;
 mod reader;
 #[cfg(feature = "std")]

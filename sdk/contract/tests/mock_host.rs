@@ -63,6 +63,8 @@ fn serde_values_round_trip_and_are_validated() {
     }
     let shares = json!({ account(1).as_str(): 0.25, "acc://b": 1 });
     assert_eq!(host.call(total, json!({ "shares": shares, "times": 2 })), Ok(json!(2.5)));
+    let huge = json!({ "shares": { shares.as_object().unwrap().keys().next().unwrap(): 1e308 }, "times": 9 });
+    assert!(host.call(total, huge).unwrap_err().contains("infinite"));
     assert!(host.call(total, json!({ "shares": shares, "times": 2.5 })).unwrap_err().contains("`times`"));
     assert!(host.call(total, json!({ "shares": { "x": 1 }, "times": 2 })).unwrap_err().contains("`shares`"));
     assert!(host.logs[0].contains("expected an account"));

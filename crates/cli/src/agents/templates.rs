@@ -54,6 +54,7 @@ pub(super) const RUST: &[File] = &[
     sdk!("agent", "src/context.rs"),
     sdk!("agent", "src/draft.rs"),
     sdk!("agent", "src/failure.rs"),
+    sdk!("agent", "src/finite.rs"),
     sdk!("agent", "src/heap.rs"),
     sdk!("agent", "src/host.rs"),
     sdk!("agent", "src/json.rs"),

@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = &[
     sdk!("src/heap.rs"),
     sdk!("src/host.rs"),
     sdk!("src/json.rs"),
+    sdk!("src/json/finite.rs"),
     sdk!("src/json/owned.rs"),
     sdk!("src/json/reader.rs"),
     sdk!("src/json/serde_support.rs"),

@@ -16,7 +16,7 @@ pub struct Serde<T>(pub T);
 
 impl<T: Serialize> ToJson for Serde<T> {
     fn write_json(&self, out: &mut Buffer) {
-        match serde_json::to_vec(&self.0) {
+        match super::finite::to_vec(&self.0) {
             Ok(json) => out.push(&json),
             Err(error) => abort!("cannot serialize a value: {}", error),
         }
