@@ -32,6 +32,7 @@ pub struct Config {
     /// times for durable messages between its agents.
     pub mailboxes_mib: u64,
     /// Size of the in-memory cache of compiled modules, in MiB.
+    /// A module counts as at least 1 MiB, because it holds a file open.
     pub modules_mib: u64,
     /// Idle time in seconds after which an agent that exports its state is unloaded from memory. 0 disables unloading.
     pub idle_secs: u64,

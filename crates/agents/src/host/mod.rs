@@ -37,6 +37,7 @@ mod revision;
 mod schedule;
 mod service;
 mod state;
+mod substitute;
 mod supervision;
 mod tally;
 mod timers;

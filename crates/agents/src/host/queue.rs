@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -18,6 +19,10 @@ use super::gate::{Gate, Passage};
 
 /// From this number of threads on, one stays free for organizations that come later. Fewer threads are all in use.
 const SPARE_FROM: usize = 4;
+
+/// Further threads for sleeping agents. Beyond these, a sleep occupies a worker.
+const SUBSTITUTES_PER_TENANT_MAX: usize = 64;
+const SUBSTITUTES_MAX: usize = 512;
 
 /// The part of the queue that an agent joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +44,8 @@ struct Lines {
     commands: FairQueue<TenantId, Arc<Agent>>,
     events: FairQueue<TenantId, Arc<Agent>>,
     busy: BusyThreads,
+    /// The organization of each sleeping agent whose thread has a substitute.
+    substitutes: Vec<TenantId>,
     /// Threads that wait for an agent.
     idle: usize,
     is_closed: bool,
@@ -74,13 +81,23 @@ impl RunQueue {
     }
 
     /// The next agent for a thread that has served an agent of the organization `served`; waits for one. None once the
-    /// queue is closed and no command is left.
-    pub(super) fn next(&self, gate: &Gate, served: Option<TenantId>) -> Option<Arc<Agent>> {
+    /// queue is closed and no command is left, or the thread is dismissed.
+    pub(super) fn next_unless(
+        &self,
+        is_dismissed: &AtomicBool,
+        gate: &Gate,
+        served: Option<TenantId>,
+    ) -> Option<Arc<Agent>> {
         let mut lines = self.lines();
         if let Some(tenant_id) = served {
             lines.busy.release(tenant_id);
         }
         loop {
+            if is_dismissed.load(Ordering::Acquire) {
+                // Another thread takes what this one's release has made available.
+                self.changed.notify_one();
+                return None;
+            }
             let passage = match lines.is_closed || lines.events.is_empty() {
                 true => Passage::Barred(None),
                 false => gate.passage(Instant::now()),
@@ -103,6 +120,38 @@ impl RunQueue {
                 None => self.changed.wait(lines).unwrap_or_else(PoisonError::into_inner),
             };
             lines.idle -= 1;
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn next(&self, gate: &Gate, served: Option<TenantId>) -> Option<Arc<Agent>> {
+        self.next_unless(&AtomicBool::new(false), gate, served)
+    }
+
+    /// Counts a further thread for an organization's sleeping agent; false at a limit.
+    pub(super) fn add_substitute(&self, tenant_id: TenantId) -> bool {
+        let substitutes = &mut self.lines().substitutes;
+        let own = substitutes.iter().filter(|other| **other == tenant_id).count();
+        let has_room = own < SUBSTITUTES_PER_TENANT_MAX && substitutes.len() < SUBSTITUTES_MAX;
+        substitutes.extend(has_room.then_some(tenant_id));
+        has_room
+    }
+
+    pub(super) fn remove_substitute(&self, tenant_id: TenantId) {
+        let mut lines = self.lines();
+        if let Some(index) = lines.substitutes.iter().position(|other| *other == tenant_id) {
+            lines.substitutes.swap_remove(index);
+        }
+        self.changed.notify_all();
+    }
+
+    /// A thread that has a substitute is not busy while its agent sleeps.
+    pub(super) fn set_sleeping(&self, tenant_id: TenantId, is_sleeping: bool) {
+        if is_sleeping {
+            self.lines().busy.release(tenant_id);
+            self.changed.notify_one();
+        } else {
+            self.lines().busy.occupy(tenant_id);
         }
     }
 
@@ -129,6 +178,7 @@ impl Lines {
             commands: FairQueue::default(),
             events: FairQueue::default(),
             busy: BusyThreads { threads, by_tenant: HashMap::new() },
+            substitutes: Vec::new(),
             idle: 0,
             is_closed: false,
         }

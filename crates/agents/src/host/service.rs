@@ -18,9 +18,6 @@ use super::{Agent, Host};
 use crate::model::{Delivery, Message, MessageId};
 use crate::store::{Change, StoreFault};
 
-/// Stack of a thread that calls modules: the engine takes up to half a MiB of it.
-const STACK_BYTES: usize = 4 << 20;
-
 /// The longest time between two searches for idle agents.
 const SWEEP_MAX: Duration = Duration::from_secs(30);
 
@@ -52,9 +49,7 @@ impl Host {
         let clock = Builder::new().name("agent-clock".to_owned()).spawn(move || node.alarms.run())?;
         let mut running = vec![clock];
         for index in 0..threads(self.config()) {
-            let worker = Worker::new(self.clone(), index);
-            let thread = Builder::new().name(format!("agents-{index}")).stack_size(STACK_BYTES);
-            running.push(thread.spawn(move || worker.run())?);
+            running.push(Worker::new(self.clone(), index).spawn(Arc::default())?);
         }
         Ok(running)
     }

@@ -4,8 +4,12 @@
 //! gate. A panic ends a call and never the thread: the message in hand counts as failed, and the agent begins anew from
 //! the disk.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, MutexGuard};
+use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bowline_types::Timestamp;
@@ -17,12 +21,13 @@ use super::failures::outcome;
 use super::gate::Passage;
 use super::mailbox::QueuedMessage;
 use super::schedule::{AgentSchedule, ScheduledItem};
+use super::substitute::Substitutes;
 use super::tally::{Meter, micros};
 use super::timers::replayed_timer;
 use crate::model::{FailureReason, Message};
 use crate::notices::MessageDetails;
 use crate::rare_events;
-use crate::sandbox::{CallFailure, CallReport, Event, Resident};
+use crate::sandbox::{CallFailure, CallReport, Event, Resident, observe_sleep};
 use crate::store::{Change, DEATH_ATTEMPTS};
 use crate::traces::{Hop, Outcome};
 
@@ -32,8 +37,11 @@ const MESSAGES_MAX: usize = 64;
 /// Time of an agent before the next one's turn; it does not cut a longer call.
 const TURN_MAX: Duration = Duration::from_millis(10);
 
+/// Stack of a thread that calls modules: the engine takes up to half a MiB of it.
+const STACK_BYTES: usize = 4 << 20;
+
 /// A thread that executes agents.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Worker {
     host: Host,
     /// Its number among these threads.
@@ -45,16 +53,24 @@ impl Worker {
         Self { host, index }
     }
 
-    /// Works until the queue is closed.
-    pub(super) fn run(&self) {
-        let node = self.host.node();
+    /// Starts a thread that works until the queue is closed, or until it is dismissed.
+    pub(super) fn spawn(self, is_dismissed: Arc<AtomicBool>) -> io::Result<JoinHandle<()>> {
+        let thread = Builder::new().name(format!("agents-{}", self.index)).stack_size(STACK_BYTES);
+        thread.spawn(move || self.run(&is_dismissed))
+    }
+
+    fn run(&self, is_dismissed: &AtomicBool) {
+        let (node, substitutes) = (self.host.node(), Rc::new(Substitutes::new(self.clone())));
+        observe_sleep(Some(Rc::clone(&substitutes) as _));
         let mut served = None;
-        while let Some(agent) = node.queue.next(&node.gate, served) {
+        while let Some(agent) = node.queue.next_unless(is_dismissed, &node.gate, served) {
             if agent.schedule().begin() {
-                self.serve(&agent);
+                substitutes.during_turn(agent.tenant_id(), || self.serve(&agent));
             }
             served = Some(agent.tenant_id());
         }
+        observe_sleep(None);
+        substitutes.join();
     }
 
     pub(super) fn host(&self) -> &Host {

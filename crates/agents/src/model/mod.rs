@@ -34,3 +34,4 @@ pub const MODULE_BYTES_MAX: usize = 64 << 20;
 
 /// The client name of messages that native actions send, which no credential has.
 pub(crate) const AUTOMATION_SENDER: &str = "automation";
+pub(crate) use self::tool::input_schema_problem;

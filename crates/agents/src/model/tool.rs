@@ -129,6 +129,25 @@ pub struct McpExposure {
     pub delivery: Delivery,
 }
 
+/// Why MCP clients would reject a tool's schema, and with it their whole list of tools.
+pub(crate) fn input_schema_problem(schema: &Map<String, Value>) -> Option<String> {
+    let mut schema = schema.clone();
+    // Every draft agrees on what clients check.
+    schema.remove("$schema");
+    let is_object = |(_, property): &(&String, &Value)| property.is_object();
+    if let Some((name, _)) = schema
+        .get("properties")
+        .and_then(Value::as_object)
+        .and_then(|all| all.iter().find(|property| !is_object(property)))
+    {
+        return Some(format!("the schema of the property `{name}` must be an object"));
+    }
+    let schema = Value::Object(schema);
+    let error = jsonschema::draft202012::meta::validate(&schema).err()?;
+    (!jsonschema::draft7::meta::is_valid(&schema) && !jsonschema::draft4::meta::is_valid(&schema))
+        .then(|| format!("it is not a valid JSON Schema at `{}`", error.instance_path()))
+}
+
 impl McpExposure {
     pub(super) fn problem(&self) -> Option<ManifestError> {
         let problem = if !(1..=TOOL_TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
@@ -142,7 +161,7 @@ impl McpExposure {
         } else if serde_json::to_vec(self).is_ok_and(|json| json.len() > EXPOSURE_BYTES_MAX) {
             format!("the description and the schema are limited to {EXPOSURE_BYTES_MAX} bytes")
         } else {
-            return None;
+            format!("input_schema: {}", input_schema_problem(self.input_schema.as_ref()?)?)
         };
         Some(ManifestError { field: "mcp", problem })
     }

@@ -13,7 +13,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use bowline_causation::calls::client_caller;
-use bowline_http::{ApiError, Member, RawBody, parse_json};
+use bowline_http::{Access, ApiError, Member, RawBody, parse_json};
 use bowline_store::Permission;
 use bowline_types::{Code, check_json, parse_foreign};
 use rmcp::model::{
@@ -32,7 +32,7 @@ use super::mcp_actions::{ActionAccess, ActionTools, tool_of};
 use super::{AgentRoutes, Open};
 use crate::host::instances::first_of;
 use crate::host::{Agent, Origin};
-use crate::model::{Content, Draft, McpExposure, Message, Performative};
+use crate::model::{Content, Draft, McpExposure, Message, Performative, input_schema_problem};
 
 const PAGE_TOOLS: usize = 100;
 
@@ -60,14 +60,17 @@ struct McpMessage {
     (status = 200, description = "The JSON-RPC response",
         content((String = "text/event-stream"), (McpMessage = "application/json"))),
     (status = 202, description = "The notification was accepted"),
+    (status = 403, description = "`Origin` is neither the node's own nor in `api.cors_origins`, or the credential lacks permission"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process has neither agents nor named actions")))]
 pub(super) async fn serve(
     State(state): State<AgentRoutes>,
     Extension(access): Extension<ActionAccess>,
+    node_access: Access,
     member: Member,
     parts: Parts,
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
+    node_access.require_known_origin(&parts.headers)?;
     member.any(Permission::Read)?;
     let open = match state.open() {
         Err(_) if access.automation.calls().is_some() => None,
@@ -138,6 +141,8 @@ impl AgentTools {
         let tools = exposed.by_ref().take(PAGE_TOOLS).map(|(agent, exposure)| {
             let schema = exposure
                 .input_schema
+                // An earlier release may have deployed it.
+                .filter(|schema| input_schema_problem(schema).is_none())
                 .unwrap_or_else(|| JsonObject::from_iter([("type".to_owned(), "object".into())]));
             Tool::new(agent.name().to_string(), exposure.description, schema)
         });

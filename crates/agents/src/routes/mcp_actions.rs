@@ -93,6 +93,12 @@ pub(super) fn tool_of(action: CallableAction) -> Tool {
     let mut schema = action.input_schema.unwrap_or_default();
     schema.insert("type".to_owned(), "object".into());
     if let Value::Object(properties) = schema.entry("properties").or_insert_with(|| json!({})) {
+        // Clients reject their whole list of tools if a property's schema is `true` or `false`.
+        for property in properties.values_mut() {
+            if let Some(is_allowed) = property.as_bool() {
+                *property = if is_allowed { json!({}) } else { json!({ "not": {} }) };
+            }
+        }
         properties.insert(KEY.to_owned(), json!({ "type": "string", "description": KEY_DESCRIPTION }));
     }
     if let Value::Array(required) = schema.entry("required").or_insert_with(|| json!([])) {

@@ -12,6 +12,7 @@ mod host;
 mod instance;
 mod keys;
 mod resident;
+mod sleep;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use bowline_wasm::Trap;
 pub(crate) use self::engine::{AgentModule, ModuleRefused, Sandbox, raise_default_limits};
 pub(crate) use self::keys::AgentKeys;
 pub(crate) use self::resident::Resident;
+pub(crate) use self::sleep::{SleepObserver, observe_sleep};
 use crate::model::{AgentName, Content, Draft, FailureReason, KeyChange, LogLevel, Manifest, Message};
 
 /// The identity of an instance, and its manifest.

@@ -28,7 +28,9 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use sha2::{Digest, Sha256, Sha512_256};
 use tracing::warn;
-use wasmtime::{Config, Linker, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails};
+use wasmtime::{
+    Config, InstanceAllocationStrategy, Linker, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails,
+};
 
 pub use self::backtrace::{BACKTRACE_FRAMES_MAX, backtrace_lines};
 #[cfg(feature = "components")]
@@ -61,6 +63,12 @@ const RESIDENT_BYTES_MAX: u64 = 32 << 20;
 
 /// Modules that the memory's cache is laid out for; it holds more or fewer by their bytes.
 const MODULES_EXPECTED: usize = 256;
+
+/// Each module in memory holds a file open for its memory image, so even a small one takes this much of the cache.
+const MODULE_WEIGHT_MIN: u64 = 1 << 20;
+
+/// Modules that a cache of any size holds if their bytes fit.
+const MODULES_MIN: u64 = 16;
 
 /// An engine's settings. Nodes that must agree need the same functions, limits and prices.
 #[derive(Debug, Clone)]
@@ -181,12 +189,13 @@ struct Shared {
     compiled: AtomicU64,
 }
 
+/// Weighs a module by its bytes, but at least by this many.
 #[derive(Clone)]
-struct ByBytes;
+struct ByBytes(u64);
 
 impl Weighter<CacheKey, Module> for ByBytes {
     fn weight(&self, _: &CacheKey, module: &Module) -> u64 {
-        module.bytes()
+        module.bytes().max(self.0)
     }
 }
 
@@ -196,7 +205,8 @@ impl Engine {
         Self::build(settings, false)
     }
 
-    /// Like [`Engine::new`], and traps also record a backtrace for [`Instance::take_backtrace`].
+    /// Like [`Engine::new`], for results that nodes need not agree on. Traps also record a backtrace for
+    /// [`Instance::take_backtrace`], and instances are allocated on demand if their addresses cannot be reserved.
     pub fn with_backtraces(settings: EngineSettings) -> Result<Self, EngineError> {
         Self::build(settings, true)
     }
@@ -209,7 +219,17 @@ impl Engine {
             return Err(EngineError::Settings("pages_max is from 1 to 65,536"));
         }
         let refuse = |error: wasmtime::Error| EngineError::Engine(format!("{error:#}"));
-        let engine = wasmtime::Engine::new(&config(&settings)).map_err(|error| {
+        let engine = wasmtime::Engine::new(&config(&settings)).or_else(|error| {
+            if !has_backtraces {
+                return Err(error);
+            }
+            warn!(
+                error = format!("{error:#}"),
+                "Cannot reserve addresses for all WebAssembly instances; allocating them on demand"
+            );
+            wasmtime::Engine::new(&on_demand(config(&settings)))
+        });
+        let engine = engine.map_err(|error| {
             let instances = settings.instances_max;
             EngineError::Engine(format!(
                 "{error:#}; it reserves 4 GiB of addresses for each of {instances} instances, so limit the process's memory with a \
@@ -229,8 +249,12 @@ impl Engine {
             .weight_capacity(settings.cache_memory_bytes_max)
             .build()
             .map_err(|error| EngineError::Engine(error.to_string()))?;
-        let modules =
-            Cache::with_options(options, ByBytes, DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let modules = Cache::with_options(
+            options,
+            ByBytes(MODULE_WEIGHT_MIN.min(settings.cache_memory_bytes_max / MODULES_MIN)),
+            DefaultHashBuilder::default(),
+            DefaultLifecycle::default(),
+        );
         let shared = Shared {
             disk: disk.transpose()?,
             has_backtraces,
@@ -309,7 +333,7 @@ impl Engine {
         let (files, disk_bytes) = inner.disk.as_ref().map_or((0, 0), Disk::figures);
         CacheFigures {
             modules: inner.modules.len() as u64,
-            memory_bytes: inner.modules.weight(),
+            memory_bytes: inner.modules.iter().map(|(_, module)| module.bytes()).sum(),
             files,
             disk_bytes,
             memory_hits: inner.memory_hits.load(Ordering::Relaxed),
@@ -408,6 +432,16 @@ fn config(settings: &EngineSettings) -> Config {
         .wasm_backtrace_max_frames(BACKTRACE_FRAMES_MAX)
         .generate_address_map(false)
         .native_unwind_info(false);
+    config
+}
+
+/// A memory then takes only the addresses that it uses, at the cost of explicit bounds checks.
+fn on_demand(mut config: Config) -> Config {
+    config
+        .allocation_strategy(InstanceAllocationStrategy::OnDemand)
+        .memory_reservation(0)
+        .memory_reservation_for_growth(1 << 20)
+        .memory_guard_size(PAGE_BYTES);
     config
 }
 

@@ -178,3 +178,19 @@ fn ten_thousand_idle_instances_fit_two_gibibytes() {
         assert_eq!(agent.read(1_048_000, 4), Ok(number.to_le_bytes().to_vec()));
     }
 }
+
+#[test]
+fn cached_modules_hold_a_bounded_number_of_files() {
+    let engine = Engine::new(EngineSettings { cache_memory_bytes_max: 16 << 20, ..settings() }).unwrap();
+    let images = || {
+        let links =
+            fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+        links.filter(|link| link.to_string_lossy().contains("wasm-memory-image")).count()
+    };
+    for number in 0..160 {
+        let module =
+            compiled(&engine, &format!(r#"(memory 1) (data (i32.const 0) "{number}") (func (export "f"))"#));
+        assert_eq!(module.call(Recorder::default(), "f", &[], GAS, None).result, Ok(None));
+    }
+    assert!((1..=32).contains(&images()), "{}", images());
+}

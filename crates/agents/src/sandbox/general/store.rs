@@ -4,9 +4,10 @@
 //! dropping it at the deadline ends the call. Epochs interrupt guests that compute.
 
 use std::pin::pin;
-use std::sync::LazyLock;
-use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use bowline_wasm::embedding::{backtrace_lines, trap_of};
@@ -22,6 +23,7 @@ use crate::sandbox::Identity;
 use crate::sandbox::abi::PRICES;
 use crate::sandbox::host::AgentHost;
 use crate::sandbox::resident::CallBudget;
+use crate::sandbox::sleep::Sleep;
 
 /// Elements in all tables of an instance.
 const TABLE_ELEMENTS_MAX: usize = 200_000;
@@ -29,7 +31,8 @@ const TABLE_ELEMENTS_MAX: usize = 200_000;
 /// Core instances in a component.
 const CORE_INSTANCES_MAX: usize = 512;
 
-const SLEEP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// A shorter sleep keeps its worker.
+const DEADLINE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Drives WASI's timers. The calling thread may have no runtime, or may be blocking its own.
 static TIMERS: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -101,12 +104,38 @@ impl GuestStore {
 fn drive<T>(call: impl Future<Output = wasmtime::Result<T>>, budget: &CallBudget) -> wasmtime::Result<T> {
     let _runtime = TIMERS.as_ref().map_err(|error| Trap::Host(error.to_string()))?.enter();
     let mut call = pin!(tokio::task::unconstrained(call));
+    let alarm = Arc::new(Alarm { thread: thread::current(), has_rung: AtomicBool::new(false) });
+    let waker = Waker::from(Arc::clone(&alarm));
     loop {
-        match call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(result) => return result,
-            Poll::Pending if budget.is_overdue() => return Err(Trap::Deadline.into()),
-            Poll::Pending => thread::sleep(SLEEP_POLL_INTERVAL),
+        if let Poll::Ready(result) = call.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return result;
         }
+        let (began, mut sleep) = (Instant::now(), None);
+        loop {
+            if budget.is_overdue() {
+                return Err(Trap::Deadline.into());
+            }
+            if alarm.has_rung.swap(false, Ordering::AcqRel) {
+                break;
+            }
+            if began.elapsed() >= DEADLINE_POLL_INTERVAL {
+                sleep.get_or_insert_with(Sleep::begin);
+            }
+            thread::park_timeout(DEADLINE_POLL_INTERVAL);
+        }
+    }
+}
+
+/// Wakes the thread of a sleeping guest.
+struct Alarm {
+    thread: thread::Thread,
+    has_rung: AtomicBool,
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.has_rung.store(true, Ordering::Release);
+        self.thread.unpark();
     }
 }
 
