@@ -130,10 +130,18 @@ impl Config {
         }
         problems.extend(self.auth.sso.problems(self.auth.mode));
         let key = self.auth.bootstrap_admin_api_key.as_ref();
-        if key.is_some_and(|key| key.reveal().chars().count() < BOOTSTRAP_KEY_CHARS_MIN) {
+        if key.is_some_and(|key| key.reveal().trim().chars().count() < BOOTSTRAP_KEY_CHARS_MIN) {
             problems.push(format!(
                 "api.auth.bootstrap_admin_api_key (BOOTSTRAP_ADMIN_API_KEY) has fewer than {BOOTSTRAP_KEY_CHARS_MIN} characters"
             ));
+        }
+        if key.is_some_and(|key| {
+            !key.reveal().trim().bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic())
+        }) {
+            problems.push(
+                "api.auth.bootstrap_admin_api_key (BOOTSTRAP_ADMIN_API_KEY) has a character that an HTTP header cannot carry; use printable ASCII"
+                    .to_owned(),
+            );
         }
         for (name, value) in
             [("heartbeat_secs", self.heartbeat_secs), ("header_secs_max", self.header_secs_max)]

@@ -230,6 +230,26 @@ impl Access {
         &self.0.cross_origins
     }
 
+    /// Rejects a request from a page whose origin is neither this node's nor an allowed one.
+    ///
+    /// # Errors
+    /// 403.
+    pub fn require_known_origin(&self, headers: &axum::http::HeaderMap) -> Result<(), ApiError> {
+        use axum::http::header::{HOST, ORIGIN};
+        let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
+        let site = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
+        let is_own = site
+            .zip(headers.get(HOST))
+            .is_some_and(|(site, host)| host.as_bytes().eq_ignore_ascii_case(site.as_bytes()));
+        if is_own || self.cross_origins().allows(origin) {
+            return Ok(());
+        }
+        Err(ApiError::new(
+            Code::InsufficientPermissions,
+            "requests from this origin are not allowed; add it to api.cors_origins",
+        ))
+    }
+
     /// Whether each answered request is a line of the log.
     pub(crate) fn logs_requests(&self) -> bool {
         self.0.log_requests

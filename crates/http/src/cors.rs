@@ -31,7 +31,7 @@ impl CrossOrigins {
         self.0.is_empty()
     }
 
-    fn allows(&self, origin: &HeaderValue) -> bool {
+    pub(crate) fn allows(&self, origin: &HeaderValue) -> bool {
         let Ok(origin) = origin.to_str() else { return false };
         self.0.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(origin))
     }

@@ -89,6 +89,8 @@ pub fn declare() {
     for name in REQUEST_SECONDS_NAMES {
         describe_histogram!(name, Unit::Seconds, "Duration of requests");
     }
+    // The first scrape after a start must find these metrics, although no request has completed.
+    RequestSeries::register("GET", "/metrics", StatusCode::OK);
     describe_gauge!(REQUESTS_IN_FLIGHT, Unit::Count, "Requests in flight");
     describe_gauge!(CONNECTIONS, Unit::Count, "Open connections");
     describe_counter!(

@@ -41,7 +41,7 @@ impl Callers {
             Quota::per_second(per_sec).allow_burst(burst)
         });
         Self {
-            keys: config.api_keys.iter().map(|key| hash(key.reveal())).collect(),
+            keys: config.api_keys.iter().map(|key| hash(key.reveal().trim())).collect(),
             rates: quota.map(RateLimiter::keyed),
             clock: DefaultClock::default(),
         }

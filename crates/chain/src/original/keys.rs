@@ -21,6 +21,7 @@ pub(super) struct Draft {
     pub(super) config: Config,
     pub(super) gateway: Option<SocketAddr>,
     pub(super) data: Option<PathBuf>,
+    pub(super) backend: Option<String>,
     pub(super) log_level: Option<String>,
     pub(super) network: Option<String>,
     /// The older name of the network.
@@ -152,10 +153,7 @@ pub(super) const KEYS: &[Key] = &[
     key!("server.cors.origins" => config.server.cors_origins = parsed),
     key!("server.rate.rps" => config.server.calls_per_sec = number),
     key!("server.rate.burst" => config.server.calls_burst = number),
-    idle!(
-        "storage.backend",
-        "the state is always stored on disk, with frequently used data cached in memory"
-    ),
+    key!("storage.backend" => backend = some_text),
     idle!("anchor_every", "headers are anchored by block count; see bridge.anchor_every_blocks"),
     idle!("gas_schedule_id", "each block records its gas schedule version"),
     idle!("pricing.gas_schedule_id", "each block records its gas schedule version"),

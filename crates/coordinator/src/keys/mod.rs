@@ -123,7 +123,7 @@ impl Member {
     /// Publishes this node's admin key, and once per process the keys and revocations that only its store has.
     pub(crate) async fn share_keys(&self) -> Result<()> {
         if let Some(secret) = &self.host.admin_key {
-            let hash = Hash::new(Sha256::digest(secret.reveal()).into());
+            let hash = Hash::new(Sha256::digest(secret.reveal().trim()).into());
             let key = format!("{ADMIN_PREFIX}{}", self.cluster.name());
             self.update(&key, |current| Ok((current != Some(hash)).then_some(hash))).await?;
         }

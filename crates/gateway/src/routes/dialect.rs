@@ -5,8 +5,8 @@
 use std::convert::Infallible;
 
 use axum::extract::FromRequestParts;
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
 
 use crate::state::Api;
 
@@ -15,6 +15,14 @@ use crate::state::Api;
 pub(super) enum Dialect {
     Bowline,
     StateSet,
+}
+
+/// Whether the caller may be StateSet's sync library, which fails on a rejection that has a member in two spellings. Unlike the
+/// SDKs and the CLI, it sends no `User-Agent` and does not ask for JSON. A proxy that adds a `User-Agent` also adds `Via`.
+pub(super) fn may_be_sync_library(headers: &HeaderMap) -> bool {
+    let asks_for_json =
+        headers.get(header::ACCEPT).is_some_and(|types| types.as_bytes().starts_with(b"application/json"));
+    !asks_for_json && (!headers.contains_key(header::USER_AGENT) || headers.contains_key(header::VIA))
 }
 
 impl FromRequestParts<Api> for Dialect {

@@ -69,6 +69,11 @@ impl AnswerSource for EventPage {
         read.limit = read.limit.min(PIECE_ITEMS);
         read.bytes_max = read.bytes_max.min(PIECE_BYTES);
         let mut page = self.api.line.reader.read(read).await?;
+        let after = page.events.last().map(|event| event.receipt.sequence_number + 1);
+        if self.shape == EventShape::SyncWrapped {
+            // StateSet's clients stop at a payload that does not match its hash. They get the erasure event instead.
+            page.events.retain(|event| !event.envelope.payload.is_removed());
+        }
         let signatures = key_bundles::signatures(&self.api.line.store.engine(), &page.events).await?;
         let erasures = ErasureRecords::of(self.api.line.store.as_ref(), &page.events).await?;
         let bytes: usize = page.events.iter().map(|event| event.envelope.payload.text().len()).sum();
@@ -81,9 +86,9 @@ impl AnswerSource for EventPage {
                 text.push(',');
             }
             text.push_str(&self.shape.json(event, &signatures, &erasures));
-            self.left.from = event.receipt.sequence_number + 1;
             self.count += 1;
         }
+        self.left.from = after.unwrap_or(self.left.from);
         self.left.limit -= page.events.len();
         let is_full = self.left.limit == 0 || bytes > self.left.bytes_max;
         self.left.bytes_max = self.left.bytes_max.saturating_sub(bytes);

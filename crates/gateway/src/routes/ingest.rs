@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use axum::extract::State;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bowline_http::{Access, ApiError, PayingByEvent, Principal, RawBody, Work, refused_json, schemas};
 use bowline_line::{count_rejection, parse_submitted};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, may_be_sync_library};
 use super::{joins, refusal};
 use crate::metrics::{EVENTS_RECEIVED, INGEST_SECONDS, REQUEST_EVENTS};
 use crate::state::Api;
@@ -137,25 +137,43 @@ struct RejectionAnswer {
 #[serde(untagged, rename_all_fields = "camelCase")]
 enum RejectionBody {
     Bowline(RejectionAnswer),
-    /// StateSet's CLI reads `eventId`. Its sync library fails on both spellings together, and on `reason` with `message`.
     StateSet {
         index: usize,
+        /// For StateSet's CLI and sync library.
         event_id: Option<String>,
         code: String,
         reason: String,
         detail: String,
         field: Option<String>,
+        #[serde(flatten)]
+        for_sdks: Option<SdkMembers>,
     },
 }
 
+/// What StateSet's SDKs read of a rejection.
+#[derive(Debug, Serialize)]
+struct SdkMembers {
+    event_id: Option<String>,
+    message: String,
+}
+
+/// The form of a response that its client can read.
+#[derive(Debug, Clone, Copy)]
+struct ResponseForm {
+    dialect: Dialect,
+    may_be_sync_library: bool,
+}
+
 impl RejectionAnswer {
-    fn in_dialect(self, dialect: Dialect) -> RejectionBody {
-        if dialect == Dialect::Bowline {
+    fn in_form(self, form: ResponseForm) -> RejectionBody {
+        if form.dialect == Dialect::Bowline {
             return RejectionBody::Bowline(self);
         }
         let Self { index, event_id, reason, message, field } = self;
         let code = reason.split(':').next().unwrap_or_default().to_owned();
-        RejectionBody::StateSet { index, event_id, code, reason, detail: message, field }
+        let for_sdks = (!form.may_be_sync_library)
+            .then(|| SdkMembers { event_id: event_id.clone(), message: message.clone() });
+        RejectionBody::StateSet { index, event_id, code, reason, detail: message, field, for_sdks }
     }
 }
 
@@ -180,8 +198,7 @@ struct Batch {
 /// Events are appended exactly once: resending an event returns its stored receipt. The response is sent after the commit. After 500
 /// `OUTCOME_UNKNOWN` or 504, resend the same events to learn the outcome.
 ///
-/// With `api.stateset_responses`, replays count as accepted, and a rejection has `eventId` and `detail` instead of `event_id` and
-/// `message`.
+/// With `api.stateset_responses`, replays count as accepted, and a rejection also has `eventId`, `code` and `detail`.
 #[utoipa::path(post, path = "/api/v1/ves/events/ingest", operation_id = "ingest_events", tag = "ingest",
     request_body(content = IngestRequest, description = "Events that all belong to one tenant and store"),
     responses(
@@ -199,8 +216,10 @@ pub(super) async fn ingest(
     access: Access,
     payer: PayingByEvent,
     dialect: Dialect,
+    headers: HeaderMap,
     body: Result<RawBody, ApiError>,
 ) -> Result<Response, ApiError> {
+    let form = ResponseForm { dialect, may_be_sync_library: may_be_sync_library(&headers) };
     let began = Instant::now();
     // The request is charged first, whatever is wrong with it.
     let (body, parsed) = match payer.principal.require(Permission::Write).and(body) {
@@ -218,12 +237,12 @@ pub(super) async fn ingest(
     };
     counter!(EVENTS_RECEIVED).increment(batch.events as u64);
     histogram!(REQUEST_EVENTS).record(batch.events as f64);
-    let mut response = take(&api, &principal, batch, dialect).await;
+    let mut response = take(&api, &principal, batch, form).await;
     for _ in 1..VERIFICATIONS_MAX {
         // Agent keys have changed since the look-up, and nothing was done: start again.
         match response {
             Err(error) if error.code() == Code::KeysChanged => {
-                response = take(&api, &principal, read(&api, &body).await?, dialect).await;
+                response = take(&api, &principal, read(&api, &body).await?, form).await;
             }
             _ => break,
         }
@@ -326,7 +345,7 @@ async fn take(
     api: &Api,
     principal: &Principal,
     batch: Batch,
-    dialect: Dialect,
+    form: ResponseForm,
 ) -> Result<Response, ApiError> {
     let Batch { agent_id, caused_by, candidates, signatures, mut rejections, .. } = batch;
     principal.require_agent(agent_id)?;
@@ -363,7 +382,7 @@ async fn take(
         }
     }
     rejections.sort_by_key(|rejection| rejection.index);
-    answer(&outcomes, rejections, head, dialect)
+    answer(&outcomes, rejections, head, form)
 }
 
 /// Notes the trace for matching and deliveries; without it they begin traces of their own.
@@ -378,26 +397,31 @@ fn answer(
     outcomes: &[AppendOutcome],
     rejections: Vec<RejectionAnswer>,
     head: u64,
-    dialect: Dialect,
+    form: ResponseForm,
 ) -> Result<Response, ApiError> {
     let accepted = outcomes.iter().filter_map(|outcome| match outcome {
         AppendOutcome::Accepted(receipt) => Some(receipt.sequence_number),
         // StateSet's clients keep an event in their outbox until it counts as accepted.
-        AppendOutcome::Replayed(receipt) if dialect == Dialect::StateSet => Some(receipt.sequence_number),
+        AppendOutcome::Replayed(receipt) if form.dialect == Dialect::StateSet => {
+            Some(receipt.sequence_number)
+        }
         AppendOutcome::Replayed(_) | AppendOutcome::Rejected(_) => None,
     });
     let receipts = outcomes.iter().filter_map(|outcome| match outcome {
         AppendOutcome::Accepted(receipt) | AppendOutcome::Replayed(receipt) => Some(receipt),
         AppendOutcome::Rejected(_) => None,
     });
+    // StateSet's CLI numbers its accepted events from `sequenceStart` on, which is wrong if a replay is not next to its neighbours.
+    let is_consecutive = accepted.clone().zip(accepted.clone().skip(1)).all(|(one, next)| one + 1 == next);
+    let has_range = is_consecutive || form.dialect == Dialect::Bowline;
     let answer = IngestAnswer {
         batch_id: BatchId::random(),
         events_accepted: accepted.clone().count(),
         events_rejected: rejections.len(),
-        sequence_start: accepted.clone().min(),
-        sequence_end: accepted.max(),
+        sequence_start: accepted.clone().min().filter(|_| has_range),
+        sequence_end: accepted.max().filter(|_| has_range),
         head_sequence: head,
-        rejections: rejections.into_iter().map(|rejection| rejection.in_dialect(dialect)).collect(),
+        rejections: rejections.into_iter().map(|rejection| rejection.in_form(form)).collect(),
         receipts: receipts.collect(),
     };
     let mut body = Vec::with_capacity((answer.receipts.len() + 1) * RECEIPT_BYTES);

@@ -212,7 +212,8 @@ impl Authenticator {
         }
         gauge!("cache_entries", "cache" => "api_keys").set(0.0);
         gauge!("cache_entries_max", "cache" => "api_keys").set(config.api_keys_cached_max.max(1) as f64);
-        let hash = |secret: &Secret| keys::hash(secret.reveal());
+        // HTTP removes the whitespace around a header's value.
+        let hash = |secret: &Secret| keys::hash(secret.reveal().trim());
         let idle_max = Duration::from_secs(config.session_idle_secs);
         let sessions = Arc::new(Sessions::new(Arc::clone(&store), Arc::clone(&clock), idle_max));
         Self {

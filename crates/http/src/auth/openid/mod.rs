@@ -29,6 +29,9 @@ use self::transport::Transport;
 /// Characters of a provider's error that are logged or returned.
 const ERROR_CHARS_MAX: usize = 500;
 
+/// The standard claim, and Microsoft Entra ID's statement that the owner of the address's domain is verified.
+const VERIFICATION_CLAIMS: [&str; 2] = ["email_verified", "xms_edov"];
+
 /// A client with the endpoints that discovery provides.
 type Client = CoreClient<
     EndpointSet,
@@ -72,8 +75,10 @@ pub struct OpenIdAccount {
 impl OpenIdAccount {
     /// The email address, if the same set of claims marks it as verified.
     pub fn verified_email(&self) -> Option<&str> {
-        let claims = self.claims_with("email_verified");
-        let verified = &claims["email_verified"];
+        let mut statements = [&self.id_token, &self.user_info]
+            .into_iter()
+            .flat_map(|claims| VERIFICATION_CLAIMS.map(|name| (claims, &claims[name])));
+        let (claims, verified) = statements.find(|(_, verified)| !verified.is_null())?;
         // Amazon Cognito sends the boolean as a string.
         claims["email"]
             .as_str()
@@ -183,9 +188,12 @@ impl OpenIdClient {
         let payload =
             token.to_string().split('.').nth(1).and_then(|payload| URL_SAFE_NO_PAD.decode(payload).ok());
         let id_token = parse_claims(&payload.unwrap_or_default());
-        let is_incomplete = claims.iter().any(|claim| id_token[claim.as_str()].is_null());
+        let is_stated = |claim: &str| match claim {
+            "email_verified" => VERIFICATION_CLAIMS.iter().any(|name| !id_token[name].is_null()),
+            claim => !id_token[claim].is_null(),
+        };
         let user_info = match user_info_url {
-            Some(url) if is_incomplete => {
+            Some(url) if !claims.iter().all(|claim| is_stated(claim)) => {
                 self.user_info(&url, tokens.access_token().secret(), &subject).await?
             }
             _ => Value::Null,
@@ -193,19 +201,35 @@ impl OpenIdClient {
         Ok(OpenIdAccount { issuer: issuer.clone(), subject, id_token, user_info })
     }
 
+    /// Without a usable response there are no further claims, and the ID token alone decides what the account may do.
     async fn user_info(&self, url: &Url, access_token: &str, subject: &str) -> Result<Value, OpenIdError> {
         let request = Request::get(url.as_str())
             .header(header::AUTHORIZATION, format!("Bearer {access_token}"))
             .body(Vec::new())
             .map_err(|error| self.unavailable(&error))?;
-        let response = self.transport.send(request).await.map_err(|error| self.unavailable(&error))?;
-        let (status, claims) = (response.status(), parse_claims(response.body()));
-        if !status.is_success() || claims["sub"].as_str() != Some(subject) {
-            return Err(self.rejected(&format!(
-                "the UserInfo response ({status}) is not JSON about the ID token's subject"
-            )));
-        }
-        Ok(claims)
+        let problem = match self.transport.send(request).await {
+            Ok(response) if response.status().is_success() => {
+                let claims = parse_claims(response.body());
+                match claims["sub"].as_str() {
+                    Some(about) if about == subject => return Ok(claims),
+                    Some(_) => {
+                        return Err(
+                            self.rejected("the UserInfo response is not about the ID token's subject")
+                        );
+                    }
+                    None => "it is signed, or not JSON with a subject".to_owned(),
+                }
+            }
+            Ok(response) => format!("HTTP status {}", response.status()),
+            Err(error) => excerpt(&with_causes(&error)),
+        };
+        let component = self.registration.component;
+        tracing::warn!(
+            component,
+            problem,
+            "Ignoring the OpenID provider's UserInfo response; only the ID token's claims count"
+        );
+        Ok(Value::Null)
     }
 
     async fn discover(&self) -> Result<CoreProviderMetadata, OpenIdError> {

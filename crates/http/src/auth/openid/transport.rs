@@ -80,7 +80,16 @@ impl<'c> AsyncHttpClient<'c> for Transport {
     type Future = BoxFuture<'c, Result<HttpResponse, TransportError>>;
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
-        Box::pin(self.send(request))
+        Box::pin(async { Ok(self.send(request).await?.map(without_lifetime)) })
+    }
+}
+
+/// Removes a token response's `expires_in`, which is not needed. The library rejects it as text, which Microsoft Entra ID may send.
+fn without_lifetime(body: Vec<u8>) -> Vec<u8> {
+    let mut members = super::parse_claims(&body);
+    match members.as_object_mut().and_then(|members| members.remove("expires_in")) {
+        Some(_) => members.to_string().into_bytes(),
+        None => body,
     }
 }
 
