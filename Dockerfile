@@ -29,7 +29,7 @@ RUN for name in stateset-sequencer-admin accumen accucli accustress caxton; do l
 # Commands follow this link to the store of a Casper sidecar, if its settings file is mounted.
 RUN ln -s /etc/casper-sidecar/config.toml /var/lib/bowline/casper-sidecar.toml
 COPY config/runbook.yaml /etc/bowline/runbook.yaml
-ENV BOWLINE_DATA=/var/lib/bowline
+ENV BOWLINE_DATA=/var/lib/bowline BOWLINE_LOG_OUTPUT=stdout
 USER bowline
 WORKDIR /var/lib/bowline
 EXPOSE 7946 8080 42069

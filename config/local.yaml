@@ -23,9 +23,11 @@ health_addr: "127.0.0.1:8082"
 # Events, exports, triggers and the console: the node's main address.
 gateway_addr: "127.0.0.1:8083"
 
+# The chain ends with the process. It is stored in `storage.path` instead if that folder has data, or if this file has another name.
+storage.backend: "memory"
 storage.path: "data"
 # debug shows each block and each request.
-logging.level: "info"
+logging.level: "debug"
 
 # Overrides for `--role=follower` on the sequencer's machine. They apply when neither `peers` nor ACCUMEN_SEQUENCER_RPC is set.
 local_follower:

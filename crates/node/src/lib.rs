@@ -38,9 +38,9 @@ pub use backup::{
 pub use bowline_gateway::listen_address;
 pub use bowline_part::Role;
 #[cfg(feature = "chain")]
-pub use config::AccumenOverrides;
+pub use config::{AccumenOverrides, AccumenRemarks};
 pub use config::{
-    BackupConfig, Config, ConfigError, DiskConfig, EnvironmentName, LogConfig, LogStyle, Roles,
+    BackupConfig, Config, ConfigError, DiskConfig, EnvironmentName, LogConfig, LogOutput, LogStyle, Roles,
     SequencerConfig, StoreConfig, UNSERVED, environment, unread_variables,
 };
 #[cfg(feature = "agents")]

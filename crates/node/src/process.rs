@@ -61,6 +61,21 @@ impl ProcessMetrics {
     }
 }
 
+/// Raises the soft limit on open files, often 1,024, to the hard one. Connections and compiled modules each hold one.
+pub(crate) fn raise_open_files_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    /// Linux's default ceiling.
+    const OPEN_FILES_MAX: u64 = 1 << 20;
+
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.unwrap_or(OPEN_FILES_MAX).min(OPEN_FILES_MAX);
+    if current.is_some_and(|current| current < wanted)
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
+    {
+        tracing::warn!(component = "node", %error, "Cannot raise the limit on open files");
+    }
+}
+
 fn set(name: &'static str, value: Option<f64>) {
     if let Some(value) = value {
         gauge!(name).set(value);

@@ -1,151 +1,136 @@
-//! The exporter of traces: it sends the spans of this process to a collector, by OTLP over HTTP as JSON.
+//! Exports the spans of this process to a collector, with OpenTelemetry's OTLP/HTTP exporter.
 //!
-//! A collector that does not answer costs spans, and never a request or the end of the node.
+//! A collector that does not respond costs spans, and never a request or the end of the node.
 
 mod settings;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bowline_runtime::traces::{Span, SpanKind, export_sampled};
 use bowline_runtime::{Shutdown, TaskError};
-use reqwest::redirect::Policy;
-use reqwest::{Client, Url};
-use serde_json::{Value, json};
+use bowline_types::Timestamp;
+use opentelemetry::trace::{self as api, SpanContext, SpanId, Status, TraceFlags, TraceId, TraceState};
+use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithHttpConfig as _};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
 use tokio::sync::mpsc;
 
 pub(crate) use self::settings::scalar;
 use crate::LogConfig;
 
-/// Between two looks at the queue.
+/// The time between two batches.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The maximum time for one batch at a collector: less than a stopping node gives its tasks.
-const TIME_MAX: Duration = Duration::from_millis(1_500);
+/// The time for the last batches: less than a stopping node gives its tasks.
+const SHUTDOWN_TIME_MAX: Duration = Duration::from_millis(1_500);
 
-/// Spans of one request.
+/// Spans per request.
 const BATCH_MAX: usize = 1_000;
 
 /// The spans of this process, and their collector.
 #[derive(Debug)]
 pub(crate) struct TraceExporter {
-    collector: Url,
-    http: Client,
+    exporter: SpanExporter,
     spans: mpsc::Receiver<Span>,
-    resource: BTreeMap<String, String>,
-    is_away: bool,
+    is_failing: bool,
 }
 
 impl TraceExporter {
     /// None without a collector, or if another node of this process has the spans.
     ///
     /// # Errors
-    /// The address or a header is invalid.
+    /// The address, a header or a certificate is invalid.
     pub(crate) fn new(config: &LogConfig, roles: String) -> Result<Option<Self>, String> {
         let Some(address) = settings::collector(config) else { return Ok(None) };
-        let refuse = |problem: String| format!("log.otlp_endpoint (OTEL_EXPORTER_OTLP_ENDPOINT): {problem}");
-        let collector = Url::parse(&address).map_err(|error| refuse(error.to_string()))?;
-        if !["http", "https"].contains(&collector.scheme()) {
-            return Err(refuse("must be a URL that begins with http:// or https://".to_owned()));
+        let invalid = |problem: &str| format!("log.otlp_endpoint (OTEL_EXPORTER_OTLP_ENDPOINT): {problem}");
+        let (url, timeout) = (
+            reqwest::Url::parse(&address).map_err(|error| invalid(&error.to_string()))?,
+            settings::timeout(config),
+        );
+        if !["http", "https"].contains(&url.scheme()) {
+            return Err(invalid("must be a URL that begins with http:// or https://"));
         }
-        // A second installation is refused, and the first one serves.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let headers = settings::headers(config)?;
-        // A redirect would carry an API key to another host.
-        let redirects = if headers.is_empty() { Policy::default() } else { Policy::none() };
-        let http = Client::builder().timeout(TIME_MAX).default_headers(headers).redirect(redirects);
-        let http = http.build().map_err(|error| refuse(error.to_string()))?;
-        let resource = settings::resource(config, roles);
-        Ok(export_sampled(settings::sampler(config)).map(|spans| Self {
-            collector,
-            http,
-            spans,
-            resource,
-            is_away: false,
-        }))
+        let builder =
+            SpanExporter::builder().with_http().with_http_client(settings::client(config, &url, timeout)?);
+        let builder = builder
+            .with_endpoint(settings::without_credentials(url))
+            .with_protocol(settings::protocol(config));
+        // The library's error would repeat the address, which may hold a credential.
+        let mut exporter = builder
+            .with_timeout(timeout)
+            .build()
+            .map_err(|_| invalid("the exporter rejects it, or its compression"))?;
+        let attributes =
+            settings::resource(config, roles).into_iter().map(|(name, value)| KeyValue::new(name, value));
+        exporter.set_resource(&Resource::builder_empty().with_attributes(attributes).build());
+        Ok(export_sampled(settings::sampler(config)).map(|spans| Self { exporter, spans, is_failing: false }))
     }
 
     /// Sends spans until the shutdown begins, and then the last ones.
     pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<(), TaskError> {
-        loop {
-            tokio::select! {
-                () = tokio::time::sleep(PERIOD) => {}
-                () = shutdown.begun() => {}
-            }
-            let ends = shutdown.has_begun();
+        let deadline = async {
+            shutdown.begun().await;
+            tokio::time::sleep(SHUTDOWN_TIME_MAX).await;
+        };
+        let work = async {
             loop {
-                let mut batch = Vec::new();
-                while batch.len() < BATCH_MAX
-                    && let Ok(span) = self.spans.try_recv()
-                {
-                    batch.push(span);
-                }
-                let is_last = batch.len() < BATCH_MAX;
-                if !batch.is_empty() {
-                    self.send(&batch).await;
-                }
-                if is_last || self.is_away {
+                let is_last = tokio::time::timeout(PERIOD, shutdown.begun()).await.is_ok();
+                self.flush().await;
+                if is_last {
                     break;
                 }
             }
-            if ends {
-                return Ok(());
-            }
+        };
+        tokio::select! {
+            () = Box::pin(work) => {}
+            () = deadline => {}
         }
+        Ok(())
     }
 
-    async fn send(&mut self, batch: &[Span]) {
-        let sent = self.http.post(self.collector.clone()).json(&self.body(batch)).send().await;
-        let problem = match sent.and_then(reqwest::Response::error_for_status) {
-            Ok(response) if response.status().is_redirection() => {
-                format!("HTTP status {}", response.status())
-            }
-            Ok(_) => {
-                self.is_away = false;
+    async fn flush(&mut self) {
+        loop {
+            let batch: Vec<_> =
+                std::iter::from_fn(|| self.spans.try_recv().ok()).take(BATCH_MAX).map(span_data).collect();
+            let is_full = batch.len() == BATCH_MAX;
+            if batch.is_empty() {
                 return;
             }
-            // Its address may hold a credential.
-            Err(error) => error.without_url().to_string(),
-        };
-        if !std::mem::replace(&mut self.is_away, true) {
-            tracing::warn!(component = "node", problem, "Failed to export traces; their spans are lost");
+            let result = self.exporter.export(batch).await;
+            if let (Err(error), false) = (&result, std::mem::replace(&mut self.is_failing, result.is_err())) {
+                tracing::warn!(component = "node", problem = %error, "Failed to export traces; their spans are lost");
+            }
+            if !is_full || self.is_failing {
+                return;
+            }
         }
     }
+}
 
-    fn body(&self, batch: &[Span]) -> Value {
-        let attributes: Vec<Value> =
-            self.resource.iter().map(|(name, value)| attribute(name, value)).collect();
-        let scope = json!({ "name": "bowline", "version": env!("CARGO_PKG_VERSION") });
-        let spans: Vec<Value> = batch.iter().map(span).collect();
-        json!({ "resourceSpans": [{
-            "resource": { "attributes": attributes },
-            "scopeSpans": [{ "scope": scope, "spans": spans }],
-        }] })
+fn span_data(span: Span) -> SpanData {
+    let time = |at: Timestamp| SystemTime::UNIX_EPOCH + Duration::from_micros(at.micros().unsigned_abs());
+    let (trace_id, span_id) = (TraceId::from(span.context.trace_id), SpanId::from(span.context.span_id));
+    SpanData {
+        span_context: SpanContext::new(trace_id, span_id, TraceFlags::SAMPLED, false, TraceState::NONE),
+        parent_span_id: span.parent_id.map_or(SpanId::INVALID, SpanId::from),
+        parent_span_is_remote: span.parent_id.is_some() && span.kind == SpanKind::Server,
+        span_kind: match span.kind {
+            SpanKind::Internal => api::SpanKind::Internal,
+            SpanKind::Server => api::SpanKind::Server,
+            SpanKind::Client => api::SpanKind::Client,
+            SpanKind::Consumer => api::SpanKind::Consumer,
+        },
+        name: span.name.into(),
+        start_time: time(span.began),
+        end_time: time(span.ended),
+        attributes: span.attributes.into_iter().map(|(name, value)| KeyValue::new(name, value)).collect(),
+        dropped_attributes_count: 0,
+        events: SpanEvents::default(),
+        links: SpanLinks::default(),
+        status: if span.has_failed { Status::error("") } else { Status::Unset },
+        instrumentation_scope: InstrumentationScope::builder("bowline")
+            .with_version(env!("CARGO_PKG_VERSION"))
+            .build(),
     }
-}
-
-fn attribute(name: &str, value: &str) -> Value {
-    json!({ "key": name, "value": { "stringValue": value } })
-}
-
-/// A span as OTLP has it: ids in hex, enums as numbers, and numbers of 64 bits as text.
-fn span(span: &Span) -> Value {
-    let kind = match span.kind {
-        SpanKind::Internal => 1,
-        SpanKind::Server => 2,
-        SpanKind::Client => 3,
-        SpanKind::Consumer => 5,
-    };
-    let attributes: Vec<Value> = span.attributes.iter().map(|(name, value)| attribute(name, value)).collect();
-    json!({
-        "traceId": format!("{:032x}", span.context.trace_id),
-        "spanId": format!("{:016x}", span.context.span_id),
-        "parentSpanId": span.parent_id.map(|id| format!("{id:016x}")).unwrap_or_default(),
-        "name": span.name,
-        "kind": kind,
-        "startTimeUnixNano": format!("{}000", span.began.micros()),
-        "endTimeUnixNano": format!("{}000", span.ended.micros()),
-        "attributes": attributes,
-        "status": { "code": if span.has_failed { 2 } else { 0 } },
-    })
 }

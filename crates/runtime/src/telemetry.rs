@@ -1,4 +1,4 @@
-//! Logs on stderr, one line an event, and the recorder behind `/metrics`.
+//! Logs, one line per event, and the recorder behind `/metrics`.
 //!
 //! The binary installs both, once a process. Each crate names, describes and zeroes its own metrics.
 
@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::util::TryInitError;
 
 use crate::exposition;
@@ -61,19 +62,20 @@ impl MetricsHandle {
     }
 }
 
-/// Sends logs to stderr; a second call in one process changes nothing. With JSON a panic is a line like the others.
+/// Sends logs to stderr or stdout; a second call in one process changes nothing. With JSON a panic is a line like the others.
 ///
 /// # Errors
 /// A filter that can't be parsed.
-pub fn install_logs(filter: &str, format: LogFormat) -> Result<(), TelemetryError> {
+pub fn install_logs(filter: &str, format: LogFormat, uses_stdout: bool) -> Result<(), TelemetryError> {
     let refuse =
         |e: &dyn std::fmt::Display| TelemetryError::Filter { given: filter.to_owned(), cause: e.to_string() };
     // A filter with only modules, or with an unknown level, would hide the errors of all other modules.
     let has_level = filter.split(',').any(|part| part.trim().parse::<LevelFilter>().is_ok());
     let whole = if has_level { filter.to_owned() } else { format!("warn,{filter}") };
     let filter = EnvFilter::try_new(whole).map_err(|e| refuse(&e))?;
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
+    let writer =
+        if uses_stdout { BoxMakeWriter::new(std::io::stdout) } else { BoxMakeWriter::new(std::io::stderr) };
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_target(false);
     let installed: Result<(), TryInitError> = match format {
         LogFormat::Text => {
             tracing_subscriber::util::SubscriberInitExt::try_init(builder.with_ansi(false).finish())

@@ -158,7 +158,7 @@ fn config(source: &Source<'_>, layers: &[Blob]) -> Result<Value> {
         "architecture": architecture()?, "os": "linux", "created": TIME,
         "config": {
             "User": format!("{USER}:{USER}"),
-            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", "BOWLINE_DATA=/var/lib/bowline"],
+            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", "BOWLINE_DATA=/var/lib/bowline", "BOWLINE_LOG_OUTPUT=stdout"],
             "Entrypoint": ["bowline"],
             "Cmd": ["serve", "--config", "/etc/bowline/runbook.yaml"],
             "ExposedPorts": { "7946/tcp": {}, "8080/tcp": {}, "42069/tcp": {} },
@@ -309,7 +309,7 @@ mod tests {
             format!("--uid {USER} "),
             "/usr/local/bin/bowline".to_owned(),
             " accumen accucli accustress caxton; do ln -s bowline ".to_owned(),
-            "BOWLINE_DATA=/var/lib/bowline".to_owned(),
+            "BOWLINE_DATA=/var/lib/bowline BOWLINE_LOG_OUTPUT=stdout".to_owned(),
             "ln -s /etc/casper-sidecar/config.toml /var/lib/bowline/casper-sidecar.toml".to_owned(),
             "EXPOSE 7946 8080 42069".to_owned(),
             "ENTRYPOINT [\"bowline\"]".to_owned(),

@@ -51,6 +51,8 @@ pub struct Original {
     pub config: Config,
     /// The data folder.
     pub data: Option<PathBuf>,
+    /// Whether `storage.backend` is `memory`.
+    pub is_in_memory: bool,
     /// The lowest level of log lines, such as `info`.
     pub log_level: Option<String>,
     /// The node's main address, since the chain has the usual one.
@@ -96,6 +98,7 @@ impl Original {
         Ok(Self {
             config: draft.config,
             data: draft.data,
+            is_in_memory: draft.backend.is_some_and(|backend| backend.eq_ignore_ascii_case("memory")),
             log_level: draft.log_level,
             gateway: draft.gateway.unwrap_or(own(8083)),
             remarks: draft.remarks,

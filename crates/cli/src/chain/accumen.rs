@@ -66,8 +66,14 @@ pub(crate) fn run() -> Outcome {
         let loaded = Config::load_accumen(&file, &overrides);
         let (mut config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
         serve::install_logs(&config)?;
-        for remark in remarks {
+        for remark in remarks.settings {
             tracing::warn!(component = "chain", remark, "Setting has another effect here");
+        }
+        let temporary = remarks.is_temporary.then(temporary_folder).transpose()?;
+        if let Some(folder) = &temporary {
+            config.data = folder.path().to_owned();
+            let data = config.data.display();
+            tracing::warn!(component = "chain", %data, "storage.backend is `memory`: all data is discarded when the node stops");
         }
         let stop = serve::stop_signal()?;
         let ready = async {
@@ -81,6 +87,16 @@ pub(crate) fn run() -> Outcome {
         }
         Box::pin(serve::start(config, |error| refused(error, &file))).await
     })
+}
+
+/// A folder in memory, where the system has one with room for a node.
+fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
+    const FREE_BYTES_MIN: u64 = 4 << 30;
+    let has_room = rustix::fs::statvfs("/dev/shm")
+        .is_ok_and(|shm| shm.f_bavail.saturating_mul(shm.f_frsize) >= FREE_BYTES_MIN);
+    let parent = if has_room { PathBuf::from("/dev/shm") } else { std::env::temp_dir() };
+    tempfile::TempDir::with_prefix_in("accumen-", parent)
+        .map_err(|error| Failure::no(format!("cannot create a temporary data folder: {error}")))
 }
 
 /// Waits while another process has the data folder. If it does not leave, the start says so.

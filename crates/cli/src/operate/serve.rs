@@ -126,7 +126,7 @@ fn write_logs(log: &LogConfig) -> Result<(), Failure> {
     } else {
         format!("{},openraft=off", log.filter)
     };
-    bowline_runtime::install_logs(&filter, format)
+    bowline_runtime::install_logs(&filter, format, log.output == bowline_node::LogOutput::Stdout)
         .map_err(|error| Failure::usage(error.to_string()).next("try log.filter (RUST_LOG) `info`"))
 }
 

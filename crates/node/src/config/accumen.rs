@@ -37,6 +37,15 @@ pub struct AccumenOverrides {
     pub metrics: Option<String>,
 }
 
+/// What such a file means beyond its settings.
+#[derive(Debug)]
+pub struct AccumenRemarks {
+    /// Settings that have another effect here.
+    pub settings: Vec<&'static str>,
+    /// Whether the node is to use a data folder that ends with it.
+    pub is_temporary: bool,
+}
+
 impl Config {
     /// The settings that such a file, the environment and the command line mean, and what of the file has no effect.
     ///
@@ -45,7 +54,7 @@ impl Config {
     pub fn load_accumen(
         file: &Path,
         flags: &AccumenOverrides,
-    ) -> Result<(Self, Vec<&'static str>), ConfigError> {
+    ) -> Result<(Self, AccumenRemarks), ConfigError> {
         let mut tables = parse(file)?;
         expand_within(&mut tables, "", &Process)?;
         let network = flags.network.clone().or_else(|| Process.get(NETWORK));
@@ -91,7 +100,26 @@ impl Config {
             })?;
             config.chain.peers = vec![sequencer];
         }
-        Ok((config, original.remarks))
+        let mut remarks = AccumenRemarks { settings: original.remarks, is_temporary: false };
+        if original.is_in_memory {
+            let is_empty = match std::fs::read_dir(&config.data) {
+                Ok(mut entries) => entries.next().is_none(),
+                Err(error) => error.kind() == io::ErrorKind::NotFound,
+            };
+            // The runbook creates the production settings by copying this file, and those must keep their data.
+            if file.file_name().is_none_or(|name| name != "local.yaml") {
+                remarks
+                    .settings
+                    .push("storage.backend `memory` applies only in local.yaml; the state is stored on disk");
+            } else if is_empty {
+                remarks.is_temporary = true;
+            } else {
+                remarks
+                    .settings
+                    .push("storage.backend is `memory`, but storage.path has data, which is used and kept");
+            }
+        }
+        Ok((config, remarks))
     }
 
     /// Names the sequencers of a follower whose settings do not: those that the data folder knows, or else those whose blocks its peers

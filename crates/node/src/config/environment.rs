@@ -119,10 +119,21 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("VES_SEQUENCER_SIGNING_KEY", "sequencer.signing_key"),
     name("RUST_LOG", "log.filter"),
     name("LOG_FORMAT", "log.format"),
+    name("BOWLINE_LOG_OUTPUT", "log.output"),
     name("OTEL_EXPORTER_OTLP_ENDPOINT", "log.otlp_endpoint"),
     name("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "log.otlp_traces_endpoint"),
     name("OTEL_EXPORTER_OTLP_HEADERS", "log.otlp_headers"),
     name("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "log.otlp_headers"),
+    name("OTEL_EXPORTER_OTLP_PROTOCOL", "log.otlp_protocol"),
+    name("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "log.otlp_protocol"),
+    name("OTEL_EXPORTER_OTLP_TIMEOUT", "log.otlp_timeout_ms"),
+    name("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "log.otlp_timeout_ms"),
+    name("OTEL_EXPORTER_OTLP_CERTIFICATE", "log.otlp_certificate"),
+    name("OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE", "log.otlp_certificate"),
+    name("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", "log.otlp_client_certificate"),
+    name("OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE", "log.otlp_client_certificate"),
+    name("OTEL_EXPORTER_OTLP_CLIENT_KEY", "log.otlp_client_key"),
+    name("OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY", "log.otlp_client_key"),
     name("OTEL_SERVICE_NAME", "log.service_name"),
     name("OTEL_RESOURCE_ATTRIBUTES", "log.resource_attributes"),
     name("OTEL_TRACES_SAMPLER", "log.traces_sampler"),
@@ -231,6 +242,13 @@ pub(super) fn remarks(source: &dyn Source) -> Vec<String> {
         }
     };
     names.into_iter().filter_map(remark).collect()
+}
+
+/// Whether uploads to a bucket carry checksums. The variable is that of Amazon's SDKs, for servers that reject them.
+pub(crate) fn sends_checksums() -> bool {
+    !Process
+        .get("AWS_REQUEST_CHECKSUM_CALCULATION")
+        .is_some_and(|mode| mode.trim().eq_ignore_ascii_case("when_required"))
 }
 
 /// The process's environment.

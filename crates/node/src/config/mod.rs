@@ -26,10 +26,11 @@ use uuid::Uuid;
 use crate::parts;
 
 #[cfg(feature = "chain")]
-pub use self::accumen::AccumenOverrides;
+pub use self::accumen::{AccumenOverrides, AccumenRemarks};
 pub use self::backup::BackupConfig;
 #[cfg(feature = "agents")]
 pub use self::caxton::{CaxtonOverrides, Drift, expand_variables, read_tables};
+pub(crate) use self::environment::sends_checksums;
 pub use self::environment::{EnvironmentName, UNSERVED, environment, unread_variables};
 pub use self::load::ConfigError;
 pub use self::roles::Roles;
@@ -222,7 +223,17 @@ pub enum LogStyle {
     Json,
 }
 
-/// Logs, on stderr.
+/// Where logs are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LogOutput {
+    /// Standard error.
+    Stderr,
+    /// Standard output.
+    Stdout,
+}
+
+/// Logs and traces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
@@ -230,6 +241,8 @@ pub struct LogConfig {
     pub filter: String,
     /// The log format.
     pub format: LogStyle,
+    /// `stderr` or `stdout`. The container image sets `stdout`, which `docker logs` passes to a pipe.
+    pub output: LogOutput,
     /// The URL of an OTLP/HTTP trace collector, such as `http://127.0.0.1:4318`. When set, requests are traced and each sampled ingest
     /// performs one extra write.
     pub otlp_endpoint: Option<String>,
@@ -237,6 +250,17 @@ pub struct LogConfig {
     pub otlp_traces_endpoint: Option<String>,
     /// Headers for the collector, as `name=value,name=value` with percent-encoded values.
     pub otlp_headers: Option<Secret>,
+    /// `http/json` (the default) or `http/protobuf`.
+    pub otlp_protocol: Option<String>,
+    /// Milliseconds for the export of one batch, with its retries; 10000 by default.
+    #[serde(deserialize_with = "crate::traces::scalar")]
+    pub otlp_timeout_ms: Option<String>,
+    /// A PEM file with the authorities to trust for the collector, in place of the system's.
+    pub otlp_certificate: Option<PathBuf>,
+    /// A PEM file with the certificate to present to the collector.
+    pub otlp_client_certificate: Option<PathBuf>,
+    /// A PEM file with that certificate's key.
+    pub otlp_client_key: Option<PathBuf>,
     /// The `service.name` of traces; `bowline` by default.
     pub service_name: Option<String>,
     /// Further attributes of all traces, in the format of `otlp_headers`.
@@ -258,9 +282,15 @@ impl Default for LogConfig {
         Self {
             filter: "info".to_owned(),
             format: LogStyle::Text,
+            output: LogOutput::Stderr,
             otlp_endpoint: None,
             otlp_traces_endpoint: None,
             otlp_headers: None,
+            otlp_protocol: None,
+            otlp_timeout_ms: None,
+            otlp_certificate: None,
+            otlp_client_certificate: None,
+            otlp_client_key: None,
             service_name: None,
             resource_attributes: None,
             traces_sampler: None,

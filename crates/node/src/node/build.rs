@@ -50,6 +50,7 @@ impl Node {
         let metrics = bowline_runtime::install_metrics(&parts::metrics_read())?;
         let traces = TraceExporter::new(&config.log, config.roles.to_string())
             .map_err(|problem| ConfigError::Problems(vec![problem]))?;
+        crate::process::raise_open_files_limit();
         refuse_taken_address(&config)?;
         let data = data_folder(&config)?;
         let process = ProcessMetrics::start(config.data.clone());

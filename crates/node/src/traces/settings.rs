@@ -4,10 +4,15 @@
 //! are an error, whose message never repeats them.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
 
 use bowline_runtime::traces::Sampler;
+use opentelemetry_otlp::Protocol;
 use percent_encoding::percent_decode_str;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, Identity, Url};
 use serde::{Deserialize as _, Deserializer};
 use serde_json::Value;
 
@@ -15,6 +20,9 @@ use crate::LogConfig;
 
 /// Entries in a list of headers or attributes.
 const PAIRS_MAX: usize = 128;
+
+const TIMEOUT_MS: u64 = 10_000;
+const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// Reads a setting that is text in the environment, and can be a number or a boolean in a file.
 pub(crate) fn scalar<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
@@ -39,7 +47,89 @@ pub(super) fn collector(config: &LogConfig) -> Option<String> {
     config.otlp_traces_endpoint.clone().or(general)
 }
 
-pub(super) fn headers(config: &LogConfig) -> Result<HeaderMap, String> {
+/// JSON is the default, because earlier releases sent nothing else.
+pub(super) fn protocol(config: &LogConfig) -> Protocol {
+    match config.otlp_protocol.as_deref().map(|name| name.trim().to_ascii_lowercase()).as_deref() {
+        None | Some("http/json") => Protocol::HttpJson,
+        Some("http/protobuf") => Protocol::HttpBinary,
+        Some(_) => {
+            tracing::warn!(
+                component = "node",
+                "OTEL_EXPORTER_OTLP_PROTOCOL is not http/protobuf or http/json; sending http/protobuf, which collectors accept on port 4318"
+            );
+            Protocol::HttpBinary
+        }
+    }
+}
+
+/// The time for a batch, with its retries.
+pub(super) fn timeout(config: &LogConfig) -> Duration {
+    let ms = match config.otlp_timeout_ms.as_deref().map(|ms| ms.trim().parse::<u64>()) {
+        None => TIMEOUT_MS,
+        // The specification's "no limit".
+        Some(Ok(0)) => TIMEOUT_MS_MAX,
+        Some(Ok(ms)) => ms.min(TIMEOUT_MS_MAX),
+        Some(Err(_)) => {
+            warn_of_invalid("OTEL_EXPORTER_OTLP_TIMEOUT");
+            TIMEOUT_MS
+        }
+    };
+    Duration::from_millis(ms)
+}
+
+pub(super) fn client(config: &LogConfig, collector: &Url, timeout: Duration) -> Result<Client, String> {
+    // This fails only if a provider is already installed.
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let mut headers = headers(config)?;
+    if let Ok(Some(basic)) = Client::builder()
+        .build()
+        .and_then(|client| client.post(collector.clone()).build())
+        .map(|request| request.headers().get(AUTHORIZATION).cloned())
+    {
+        headers.insert(AUTHORIZATION, basic);
+    }
+    // A redirect would carry an API key to another host.
+    let redirects = if headers.is_empty() { Policy::default() } else { Policy::none() };
+    let mut builder = Client::builder().timeout(timeout).default_headers(headers).redirect(redirects);
+    let read = |name: &str, file: &Path| {
+        std::fs::read(file).map_err(|error| format!("log.{name}: cannot read {}: {error}", file.display()))
+    };
+    if let Some(file) = &config.otlp_certificate {
+        let roots = Certificate::from_pem_bundle(&read("otlp_certificate", file)?)
+            .ok()
+            .filter(|roots| !roots.is_empty());
+        builder = builder.tls_certs_only(
+            roots
+                .ok_or("log.otlp_certificate (OTEL_EXPORTER_OTLP_CERTIFICATE): it has no PEM certificate")?,
+        );
+    }
+    match (&config.otlp_client_certificate, &config.otlp_client_key) {
+        (None, None) => {}
+        (Some(certificate), Some(key)) => {
+            let pem = [
+                read("otlp_client_certificate", certificate)?,
+                b"\n".to_vec(),
+                read("otlp_client_key", key)?,
+            ]
+            .concat();
+            let identity = Identity::from_pem(&pem).map_err(|_| "log.otlp_client_certificate and log.otlp_client_key must be a PEM certificate and its key")?;
+            builder = builder.identity(identity);
+        }
+        _ => {
+            return Err("log.otlp_client_certificate and log.otlp_client_key must be set together".to_owned());
+        }
+    }
+    builder.build().map_err(|error| format!("cannot create the client for traces: {error}"))
+}
+
+/// The client sends the URL's user and password as a header.
+pub(super) fn without_credentials(mut url: Url) -> String {
+    // These fail only for a URL without a host, which has no credentials.
+    let _ = (url.set_username(""), url.set_password(None));
+    url.into()
+}
+
+fn headers(config: &LogConfig) -> Result<HeaderMap, String> {
     let header = |(name, value): (String, String)| {
         let mut value = HeaderValue::try_from(value).ok()?;
         value.set_sensitive(true);
