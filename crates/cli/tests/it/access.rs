@@ -60,7 +60,10 @@ pub(crate) async fn no_path_answers_a_stranger(site: Arc<TestSite>) {
             }
             // A sender authenticates with its source's secret instead of a credential.
             if path.starts_with("/api/v1/inbound/") {
-                answer.refused(401, "INVALID_TOKEN");
+                match method.as_str() {
+                    "options" => answer.refused(400, "INVALID_REQUEST_BODY"),
+                    _ => answer.refused(401, "INVALID_TOKEN"),
+                };
                 continue;
             }
             assert_eq!(answer.status == 401, !public, "{method} {path}: {}", answer.text);

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::author::Author;
 use crate::node::{ADMIN_KEY, Ended, bowline_in};
+use crate::receiver::Receiver;
 use crate::site::{TestSite, closed_url};
+use crate::triggers_api::TO_THIS_MACHINE;
 
 pub(crate) const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
 const PURCHASE: &str = include_str!("../inputs/released-purchase.yaml");
@@ -88,4 +91,58 @@ pub(crate) async fn a_file_is_validated_first_and_applied_once(site: Arc<TestSit
         assert_eq!(after.pointer(kept).unwrap(), before.pointer(kept).unwrap(), "{kept}");
     }
     assert_eq!(kinds(&apply(&edited, &["--update-secrets"]).await, "updated"), ["endpoint", "trigger"]);
+}
+
+const VALUES: &str = r#"triggers:
+  - name: devices
+    registry: line
+    conditions:
+      - {condition_type: field_match, field: to, value: 0x000000000000000000000000000000000000dEaD}
+    actions:
+      - action_type: rest
+        config:
+          url: "${HOOK}"
+          headers: {X-Stage: "${STAGE}", X-Set: "${TOKEN:-none}", X-Unset: "${UNSET:-none}"}
+          body_template:
+            wei: "123456789012345678901"
+            to: 0x000000000000000000000000000000000000dEaD
+---
+"#;
+
+pub(crate) async fn values_arrive_unchanged_or_are_rejected(site: Arc<TestSite>) {
+    let (node, receiver) = (site.node("data").config(TO_THIS_MACHINE).start().await, Receiver::start().await);
+    let author = Author::known_to(&node.api()).await;
+    let (hook, organization) = (receiver.url("/"), author.stream.tenant_id.to_string());
+    let environment = [
+        ("BOWLINE_URL", node.address()),
+        ("BOWLINE_API_KEY", ADMIN_KEY),
+        ("BOWLINE_ORGANIZATION", &organization),
+        ("HOOK", &hook),
+        ("TOKEN", "s3cret"),
+        ("STAGE", "dev"),
+    ];
+    let apply = async |name: &str, text: &str| {
+        site.write(name, text);
+        bowline_in(&site.path(""), &environment, &["apply", "-f", name], "").await
+    };
+    for (name, text, named) in [
+        (
+            "a.yaml",
+            VALUES.replace("\"123456789012345678901\"", "123456789012345678901"),
+            ["quotes", "line 12"],
+        ),
+        ("a.yaml", VALUES.replace("\"${STAGE}\"", "!env STAGE"), ["!env", "line 10"]),
+        ("a.yaml", VALUES.replace("registry: line", "registry: [line]"), ["registry", "line 3"]),
+        ("a.json", "{\"triggers\": [],\n\"triggers\": []}".to_owned(), ["triggers", "line 2"]),
+        ("a.json", format!("[{}0]", "0,".repeat(10 << 20)), ["a.json", "16 MiB"]),
+    ] {
+        let ended = apply(name, &text).await;
+        assert!(named.iter().all(|part| ended.must(2).stderr.contains(part)), "{named:?}: {ended:?}");
+    }
+    assert!(apply("a.yaml", VALUES).await.must(0).stdout.contains("devices"));
+    let address = "0x000000000000000000000000000000000000dEaD";
+    author.ingest(&node.api(), &[author.event(&json!({ "to": address }).to_string())]).await;
+    let sent = receiver.until_received(1).await.remove(0);
+    assert_eq!(sent.json(), json!({ "wei": "123456789012345678901", "to": address }));
+    assert_eq!(["x-stage", "x-set", "x-unset"].map(|name| sent.header(name)), ["dev", "s3cret", "none"]);
 }

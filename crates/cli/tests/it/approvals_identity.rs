@@ -205,12 +205,19 @@ pub(crate) async fn only_a_verified_address_is_taken_from_the_provider(site: Arc
     let (_, added) = post(&admin, "users", json!({ "login": "buyer", "name": "Buyer" })).await;
     let path = format!("users/{}", added["data"]["id"].as_str().unwrap());
     let invitation = post(&admin, &format!("{path}/invite"), json!({})).await.1["data"]["invitation"].take();
-    for (email, is_verified, expected) in [
-        ("a@x.example", false, None),
-        ("b@x.example", true, Some("b@x.example")),
-        ("no address", true, Some("b@x.example")),
+    let standard =
+        |email, is_verified| json!({ "claims": { "email": email, "email_verified": is_verified } });
+    let entra = |email, is_verified| json!({ "claims": { "email": email, "xms_edov": is_verified }, "inIdToken": true });
+    for (email, expected) in [
+        (standard("a@x.example", false), None),
+        (standard("b@x.example", true), Some("b@x.example")),
+        (standard("no address", true), Some("b@x.example")),
+        (entra("c@x.example", false), Some("b@x.example")),
+        (entra("d@x.example", true), Some("d@x.example")),
+        (json!({ "userInfo": { "status": 500, "body": "" } }), Some("d@x.example")),
+        (json!({ "userInfo": { "body": "a.signed.token" } }), Some("d@x.example")),
     ] {
-        provider.configure(&json!({ "claims": { "email": email, "email_verified": is_verified } })).await;
+        provider.configure(&email).await;
         assert_eq!(through(&mut provider, api, json!({ "invitation": invitation })).await.0, 200, "{email}");
         let person = admin.get(&format!("/api/v1/{path}")).await.json();
         assert_eq!(person["data"]["mailbox"]["email"].as_str(), expected, "{email}");

@@ -154,6 +154,7 @@ pub(crate) async fn the_former_chains_commands_work(site: Arc<TestSite>) {
     let fields: Vec<&String> = health.as_object().unwrap().keys().collect();
     assert_eq!((fields.len(), &health["status"]), (4, &json!("healthy")), "{health}");
     machine.stops().await;
+    assert!(!machine.folder.join("data").exists(), "local.yaml keeps the chain in memory");
 
     // The runbook makes the production's settings of the local ones.
     machine.paste("make build-release").await;

@@ -75,7 +75,7 @@ fn files_contain(path: &Path, text: &str) -> bool {
     String::from_utf8_lossy(if is_gzip { &unpacked } else { &bytes }).contains(text)
 }
 
-async fn is_stored(site: &TestSite, text: &str) -> bool {
+pub(crate) async fn is_stored(site: &TestSite, text: &str) -> bool {
     if ["data", "archive"].iter().any(|folder| files_contain(&site.path(folder), text)) {
         return true;
     }
@@ -219,7 +219,6 @@ async fn an_approval_is_proven_without_its_documents(site: Arc<TestSite>) {
             .await
             .json();
     }
-    shop.decide(&approval, false).await;
     assert!(is_stored(&site, NAME).await);
     let ended = person.types(&erase(&shop.author, &order)).await;
     assert!(ended.must(0).stderr.contains(&format!("data remains for event {approval}")));
@@ -230,6 +229,7 @@ async fn an_approval_is_proven_without_its_documents(site: Arc<TestSite>) {
     let (id, store) = (shared["event_id"].as_str().unwrap(), shared["store_id"].as_str().unwrap());
     person.asks(&erase(&shop.author, id).replace(&shop.author.stream.store_id.to_string(), store)).await;
     assert!(!is_stored(&site, "Shared terms").await);
+    shop.decide(&approval, false).await;
     site.write("bundle.json", shop.bundle(&approval).await);
     person.types("verify bundle bundle.json").await.must(0);
     site.verify_store("data").await.must(0);

@@ -66,6 +66,31 @@ const binary = cloudEvent(HTTP.binary, "/a")(secret);
 assert.ok((await post("cloudevents", binary, 200)).is_duplicate, "the mode does not identify an event");
 await post("unknown", binary, 401);
 await post("cloudevents", { ...binary, headers: { ...binary.headers, "ce-specversion": "0.3" } }, 400);
+
+const svix = standard(secret, now);
+svix.headers = Object.fromEntries(Object.entries(svix.headers).map(([name, value]) => [name.replace("webhook", "svix"), value]));
+assert.ok((await post("standard_webhooks", svix, 200)).is_duplicate);
+
+const cloud = (id) => ({ specversion: "1.0", id, source: "/a", type: "order.paid" });
+const batch = (...events) => ({ body: JSON.stringify(events), headers: { "content-type": "application/cloudevents-batch+json" } });
+const withToken = `cloudevents?access_token=${encodeURIComponent(secret)}`;
+await post("cloudevents?access_token=wrong", batch(cloud("2")), 401);
+await post(withToken, batch({ id: "no source" }, cloud("2")), 400);
+const duplicates = (await post(withToken, batch(cloud("1"), cloud("2"), cloud("3")), 200)).map((receipt) => receipt.is_duplicate);
+assert.deepEqual(duplicates, [true, true, false]);
+const handshake = { method: "OPTIONS", headers: { "webhook-request-origin": "sender.example" } };
+const allowed = await fetch(`${url}/api/v1/inbound/${organization}/${withToken}`, handshake);
+assert.equal(allowed.headers.get("webhook-allowed-origin"), "sender.example");
+
+const next = `whsec_${"B".repeat(32)}`;
+for (const [overlap, status] of [[{ keep_previous_secs: 3600 }, 200], [{}, 401]]) {
+  const rotation = JSON.stringify({ format: "stripe", secret: next, ...overlap });
+  const headers = { ...admin, "content-type": "application/json" };
+  assert.ok((await fetch(`${url}/api/v1/inbound-sources/stripe`, { method: "PUT", headers, body: rotation })).ok);
+  await post("stripe", stripe(next, now), 200);
+  await post("stripe", stripe(secret, now), status);
+}
+
 // The node responds and closes before the body is sent, so the client may see its failed write first.
 for (let attempt = 1; ; attempt++) {
   try {

@@ -186,6 +186,7 @@ mod agents_tools;
 mod apply_actions;
 mod apply_dry_run;
 mod archive;
+mod buckets;
 mod cluster_faults;
 mod cluster_formation;
 mod cluster_log;
@@ -200,10 +201,12 @@ mod of_casper;
 mod of_chain;
 mod of_cluster;
 mod of_compatibility;
+mod retention;
 mod rewinds;
 mod rotation;
 mod shared_database;
 mod story_control;
+mod surroundings;
 mod whole_product;
 
 on_both! {
@@ -212,6 +215,7 @@ on_both! {
         pages_follow_the_selected_dialect,
         agent_cursors_only_move_forward,
         policies_apply_to_new_events,
+        every_client_sees_rejections_and_true_ranges,
     }
     stateset_hybrid {
         both_halves_are_required_stored_and_verified,
@@ -219,6 +223,7 @@ on_both! {
     }
     apply {
         a_file_is_validated_first_and_applied_once,
+        values_arrive_unchanged_or_are_rejected,
     }
     native_actions {
         loops_invalid_events_and_overspending_become_dead_letters,

@@ -16,8 +16,8 @@ const issuer = `http://127.0.0.1:${server.address().port}`;
 const KEY_TYPES = { RS256: 'rsa', PS256: 'rsa', ES256: 'ec', EdDSA: 'ed25519' };
 
 // Serves a provider with a new signing key and one method of client authentication. The account's `claims` are at the UserInfo
-// endpoint, or only in the ID token.
-function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret = 'k7+Zp/qw=', claims = {}, inIdToken = false }) {
+// endpoint, or only in the ID token. `userInfo` replaces that endpoint's status and body.
+function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret = 'k7+Zp/qw=', claims = {}, inIdToken = false, userInfo }) {
   const { privateKey } = generateKeyPairSync(KEY_TYPES[algorithm], { modulusLength: 2048, namedCurve: 'P-256' });
   const provider = new Provider(issuer, {
     clients: [{
@@ -28,7 +28,7 @@ function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret
       id_token_signed_response_alg: algorithm,
       token_endpoint_auth_method: method,
     }],
-    claims: { openid: ['sub'], email: ['email', 'email_verified'], groups: ['groups'] },
+    claims: { openid: ['sub'], email: ['email', 'email_verified', 'xms_edov'], groups: ['groups'] },
     features: { userinfo: { enabled: !inIdToken } },
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...claims }) }),
     clientAuthMethods: [method],
@@ -38,6 +38,9 @@ function configure({ algorithm = 'RS256', method = 'client_secret_basic', secret
   // This provider tolerates credentials in either place; stricter ones do not.
   provider.use(async (context, next) => {
     await next();
+    // Like Microsoft Entra ID at times.
+    if (userInfo && context.path === '/token') context.body.expires_in = `${context.body.expires_in}`;
+    if (userInfo && context.path === '/me') Object.assign(context, userInfo);
     const isBasic = method === 'client_secret_basic';
     if (context.path === '/token' && ('client_id' in context.oidc.body === isBasic || 'authorization' in context.headers !== isBasic)) {
       context.status = 400;

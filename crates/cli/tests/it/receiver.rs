@@ -14,6 +14,7 @@ use crate::site::until;
 /// What came in.
 #[derive(Debug, Clone)]
 pub(crate) struct Received {
+    method: String,
     pub(crate) path: String,
     /// Names in lower case.
     pub(crate) headers: HashMap<String, String>,
@@ -93,8 +94,9 @@ impl Receiver {
         while let Some(received) = read(&mut stream).await {
             let status =
                 self.queued.lock().unwrap().pop_front().unwrap_or(self.status.load(Ordering::SeqCst));
+            let body = if received.method == "HEAD" { "" } else { "seen" };
             self.received.lock().unwrap().push(Received { answered: status, ..received });
-            let answer = format!("HTTP/1.1 {status} Told\r\ncontent-length: 4\r\n\r\nseen");
+            let answer = format!("HTTP/1.1 {status} Told\r\ncontent-length: 4\r\n\r\n{body}");
             if stream.get_mut().write_all(answer.as_bytes()).await.is_err() {
                 return;
             }
@@ -106,7 +108,7 @@ impl Receiver {
 async fn read(stream: &mut BufReader<TcpStream>) -> Option<Received> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
-    let path = line.split(' ').nth(1)?.to_owned();
+    let (method, path) = (line.split(' ').next()?.to_owned(), line.split(' ').nth(1)?.to_owned());
     let mut headers = HashMap::new();
     loop {
         let mut line = String::new();
@@ -117,5 +119,5 @@ async fn read(stream: &mut BufReader<TcpStream>) -> Option<Received> {
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.ok()?;
-    Some(Received { path, headers, body: String::from_utf8(body).ok()?, answered: 0 })
+    Some(Received { method, path, headers, body: String::from_utf8_lossy(&body).into_owned(), answered: 0 })
 }

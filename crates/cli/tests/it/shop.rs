@@ -27,8 +27,14 @@ pub(crate) struct Shop {
 impl Shop {
     /// `chain` is a further line of the chain's settings.
     pub(crate) async fn open(site: &Arc<TestSite>, chain: &str) -> Self {
+        Self::open_with(site, chain, "").await
+    }
+
+    /// `sections` are further sections of the settings.
+    pub(crate) async fn open_with(site: &Arc<TestSite>, chain: &str, sections: &str) -> Self {
         let settings = SETTINGS.replace("\nchain:\n", &format!("\nchain:\n  {chain}\n"))
-            + "    lease_secs: 3\n    poll_ms: 100\n    retry_secs: [1]\n    attempts_max: 20\n";
+            + "    lease_secs: 3\n    poll_ms: 100\n    retry_secs: [1]\n    attempts_max: 20\n"
+            + sections;
         let node = site.node("data").config(&settings).start().await;
         let author = Author::known_to(&node.api()).await;
         let team = Team { api: node.api().and("x-organization-id", &author.stream.tenant_id.to_string()) };

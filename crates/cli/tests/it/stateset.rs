@@ -204,3 +204,26 @@ pub(crate) async fn policies_apply_to_new_events(site: Arc<TestSite>) {
     let node = node.again().await;
     assert_eq!(node.api().post(crate::author::INGEST, author.body(&author.events(1))).await.status, 500);
 }
+
+pub(crate) async fn every_client_sees_rejections_and_true_ranges(site: Arc<TestSite>) {
+    let node = site.node("data").env(SETTING, "true").start().await;
+    let (sdk, author) = (node.api().and("user-agent", "node"), Author::known_to(&node.api()).await);
+    let push = async |events: &[String]| sdk.post(crate::author::INGEST, author.body(events)).await.json();
+    let unknown = Draft { agent_key_id: 99, ..author.draft("{}") };
+    let id = unknown.event_id;
+    assert_eq!(
+        members(&push(&[author.sign(unknown)]).await["rejections"][0], ["event_id", "eventId"]),
+        json!([id, id])
+    );
+
+    let events = author.events(4);
+    push(&events[..2]).await;
+    let range = ["eventsAccepted", "sequenceStart", "sequenceEnd"];
+    assert_eq!(members(&push(&events[1..3]).await, range), json!([2, 2, 3]));
+    assert_eq!(members(&push(&[events[0].clone(), events[3].clone()]).await, range), json!([2, null, null]));
+
+    let person = crate::commands::Person::with_key(&site, &node, ADMIN_KEY);
+    person.asks(&crate::erasure::erase(&author, "2")).await;
+    let pulled = sdk.get(&author.path("events", "&from=1&limit=2").replace("/ves/", "/")).await.json();
+    assert_eq!(numbers(&pulled, "/envelope/sequence_number"), [1, 3]);
+}

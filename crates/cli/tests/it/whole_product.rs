@@ -21,7 +21,7 @@ mod postgres {
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
     assert_passes(
         "--topology sqlite",
-        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. people. control.",
+        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. people. control. retention.",
     )
     .await;
 }

@@ -1,0 +1,128 @@
+//! Retention of whole stories: an organization's archival policy, and the erasure of closed approvals.
+
+use std::fs;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::commands::Person;
+use crate::erasure::{erase, is_stored};
+use crate::node::ADMIN_KEY;
+use crate::shop::Shop;
+use crate::site::{TestSite, until};
+
+on_both! {
+    retention {
+        one_policy_archives_whole_stories,
+        a_closed_approval_is_erased_whole,
+    }
+}
+
+const REQUESTS: &str = "/approvals/api/v1/workflow-instances";
+const NAME: &str = "Ottoline Farquhar";
+
+async fn open(site: &Arc<TestSite>) -> (Shop, Person) {
+    let archive = json!({ "destination": site.shared_folder("archive"), "interval_secs": 0 });
+    let shop = Shop::open_with(site, "", &format!("archive: {archive}\n")).await;
+    let person = Person::with_key(site, &shop.node, ADMIN_KEY);
+    (shop, person)
+}
+
+/// Runs a purchase to its end. Returns the order and its approval.
+async fn purchase(shop: &Shop, comment: &str) -> (String, String) {
+    let order = shop.order().await;
+    let approval = shop.until_step(&order, "approval.started").await;
+    let decision = json!({ "toState": 10, "comment": comment }).to_string();
+    shop.api().post(&format!("{REQUESTS}/{approval}/transition"), decision).await.json();
+    shop.until_step(&order, "delivery.succeeded").await;
+    (order, approval)
+}
+
+/// Archives all but the newest event of each of the organization's streams.
+async fn archive(shop: &Shop, person: &Person) {
+    shop.author.commit(&shop.node.api(), None, None).await;
+    let policy = format!("archive policy --all-stores --keep 0s --tenant {}", shop.author.stream.tenant_id);
+    until(async || person.asks(&policy).await["held_events"] == 0).await;
+    person.asks("archive run").await;
+}
+
+async fn listed(shop: &Shop) -> Vec<Value> {
+    shop.api().get(REQUESTS).await.json()["data"].as_array().unwrap().clone()
+}
+
+async fn one_policy_archives_whole_stories(site: Arc<TestSite>) {
+    let (shop, person) = open(&site).await;
+    let (order, approval) = purchase(&shop, NAME).await;
+    purchase(&shop, "fine").await;
+    let growth = async || person.types("doctor --check archive").await.stdout;
+    let tenant = shop.author.stream.tenant_id.to_string();
+    assert!(growth().await.contains("keep growing") && growth().await.contains(&tenant));
+    let observe = async || {
+        let request = shop.api().get(&format!("{REQUESTS}/{approval}")).await.json();
+        (request, listed(&shop).await, shop.steps(&order).await.len())
+    };
+    let before = observe().await;
+
+    archive(&shop, &person).await;
+    let streams = shop.node.api().get("/api/v1/archive/streams").await.json()["data"].take();
+    let streams = streams.as_array().unwrap();
+    assert!(streams.len() >= 3, "{streams:?}");
+    for stream in streams {
+        assert_eq!(stream["archived_through"].as_u64().unwrap() + 1, stream["head"], "{stream}");
+    }
+    assert!(!growth().await.contains(&tenant));
+    assert_eq!(observe().await, before);
+    site.write("bundle.json", shop.bundle(&order).await);
+    person.types("verify bundle bundle.json").await.must(0);
+
+    // A new node has no file in its cache.
+    let mut shop = shop;
+    shop.node.kill();
+    site.leases_run_out().await;
+    fs::rename(site.path("archive"), site.path("unmounted")).unwrap();
+    shop.node = shop.node.again().await;
+    let person = Person::with_key(&site, &shop.node, ADMIN_KEY);
+    purchase(&shop, "during the outage").await;
+    shop.api().get(&format!("{REQUESTS}/{approval}")).await.refused(503, "UNAVAILABLE");
+    fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
+    assert_eq!(shop.counter().await, 3);
+
+    person.asks(&erase(&shop.author, &format!("--approval {approval} --whole"))).await;
+    assert!(!is_stored(&site, NAME).await);
+    assert_eq!(listed(&shop).await.len(), 2);
+    person.asks("archive verify").await;
+    site.verify_store("data").await.must(0);
+}
+
+async fn a_closed_approval_is_erased_whole(site: Arc<TestSite>) {
+    let (shop, person) = open(&site).await;
+    let (order, approval) = purchase(&shop, NAME).await;
+    let (other_order, other) = purchase(&shop, "Bystander").await;
+    let pending = shop.until_step(&shop.order().await, "approval.started").await;
+    let rejected = person.types(&erase(&shop.author, &format!("--approval {pending} --whole"))).await;
+    assert!(rejected.code != Some(0) && rejected.stderr.contains("ended"), "{rejected:?}");
+
+    assert!(is_stored(&site, NAME).await);
+    for _ in 0..2 {
+        person.asks(&erase(&shop.author, &format!("--approval {approval} --whole"))).await;
+    }
+    let api = shop.api();
+    let gone = api.get(&format!("{REQUESTS}/{approval}")).await;
+    assert_eq!((gone.status, &gone.body()["error"]["details"]["status"]), (410, &json!("APPROVED")));
+    assert_eq!(api.post(&format!("{REQUESTS}/{approval}/transition"), r#"{"toState":11}"#).await.status, 410);
+    shop.run(&["approvals", "rebuild"]).await.must(0);
+    assert_eq!(listed(&shop).await.len(), 2);
+    assert!(!is_stored(&site, NAME).await && is_stored(&site, "Bystander").await);
+    assert_eq!(api.get("/approvals/api/v1/audit").await.status, 200);
+    site.write("bundle.json", shop.bundle(&order).await);
+    let verified = person.types("verify bundle bundle.json").await;
+    assert!(verified.must(0).stdout.contains("not proven"), "{verified:?}");
+
+    // Erasing an order also erases the closed approval that copied from it.
+    person.asks(&erase(&shop.author, &other_order)).await;
+    assert_eq!(api.get(&format!("{REQUESTS}/{other}")).await.status, 410);
+    assert!(!is_stored(&site, "Bystander").await);
+    shop.decide(&pending, true).await;
+    until(async || shop.counter().await == 3).await;
+    site.verify_store("data").await.must(0);
+}
