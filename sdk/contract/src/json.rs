@@ -4,9 +4,9 @@
 //! numbers, and every number may be given as a text. Reading is strict: an unknown, missing or repeated field is an error, and so is a
 //! value of another type.
 
-#[cfg(feature = "alloc")]
 #[cfg(feature = "std")]
 mod finite;
+#[cfg(feature = "alloc")]
 mod owned;
 mod reader;
 #[cfg(feature = "std")]
