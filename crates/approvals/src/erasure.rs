@@ -12,7 +12,7 @@ use bowline_store::features::{self, Feature};
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId};
 use bowline_ves::Hash;
-use serde_json::json;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::archive::{DocumentArchive, key_of};
@@ -31,18 +31,37 @@ pub(crate) struct Eraser {
 
 #[async_trait]
 impl CopyEraser for Eraser {
-    async fn may_erase_approval(&self, tenant_id: TenantId, id: Uuid) -> Result<bool, StoreError> {
-        Ok(self.last_step(tenant_id, id).await?.is_some()
-            || self.instance(tenant_id, id).await?.is_some_and(|instance| instance.outcome().is_some()))
+    async fn summarize_approval(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<Value>, StoreError> {
+        if let Some(step) = self.last_step(tenant_id, id).await? {
+            return Journal::payload(&step).map(Some);
+        }
+        let ended = self.instance(tenant_id, id).await?.filter(|instance| instance.outcome().is_some());
+        let first = self.first_step(tenant_id, id).await?;
+        Ok(ended.zip(first).map(|(instance, first)| summary(id, &instance, &first)))
     }
 
-    async fn before_removal(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
-        for id in approvals_of(stream, events) {
-            if self.last_step(stream.tenant_id, id).await?.is_none() {
-                Box::pin(self.append_last_step(stream.tenant_id, id)).await?;
-            }
+    /// A request that was reopened since, or by a restore, is erased all the same.
+    async fn close_approval(&self, tenant_id: TenantId, id: Uuid, planned: &Value) -> Result<(), StoreError> {
+        if self.last_step(tenant_id, id).await?.is_some() {
+            return Ok(());
         }
-        Ok(())
+        let Some(first) = self.first_step(tenant_id, id).await? else { return Ok(()) };
+        features::require(&self.engine(), Feature::APPROVAL_ERASURE).await?;
+        // A restored database finds the steps in its archive already erased.
+        let instance = self.instance(tenant_id, id).await?;
+        let event = NewEvent {
+            stream: stream_of(tenant_id),
+            signer: names::JOURNAL_SIGNER,
+            event_id: Journal::erased_approval_id(id),
+            event_type: names::APPROVAL_ERASED.to_owned(),
+            entity: (APPROVAL.to_owned(), id.to_string()),
+            base_version: instance.as_ref().map(|instance| instance.version),
+            payload: instance.map_or_else(|| planned.clone(), |instance| summary(id, &instance, &first)),
+        };
+        let appended = Box::pin(self.journal.append(event)).await;
+        appended
+            .map(drop)
+            .map_err(|error| StoreError::Unavailable(format!("cannot close approval {id}: {error}")))
     }
 
     async fn erase_copies(&self, stream: StreamId, events: &[StoredEvent]) -> Result<(), StoreError> {
@@ -87,33 +106,22 @@ impl Eraser {
         Ok(refold::<Instance>(&self.engine(), tenant_id, id, i64::MAX as u64).await?.0)
     }
 
-    /// A request that was reopened since, or by a restore, is erased all the same.
-    async fn append_last_step(&self, tenant_id: TenantId, id: Uuid) -> Result<(), StoreError> {
-        features::require(&self.engine(), Feature::APPROVAL_ERASURE).await?;
-        let (stream, instance) = (stream_of(tenant_id), self.instance(tenant_id, id).await?);
-        let first = self.journal.line().store.event(stream, EventId::new(id)).await?;
-        let ended = instance.as_ref().filter(|instance| instance.outcome().is_some());
-        let event = NewEvent {
-            stream,
-            signer: names::JOURNAL_SIGNER,
-            event_id: Journal::erased_approval_id(id),
-            event_type: names::APPROVAL_ERASED.to_owned(),
-            entity: (APPROVAL.to_owned(), id.to_string()),
-            base_version: instance.as_ref().map(|instance| instance.version),
-            payload: json!({
-                "approvalId": id,
-                "status": instance.as_ref().map(Instance::status),
-                "workflowId": instance.as_ref().map(|instance| instance.workflow_id),
-                "decidedAt": ended.map(|instance| instance.entered_at),
-                "proofHash": ended.map(Instance::fingerprint),
-                "startedBy": first.and_then(|first| CausedBy::of(&first.envelope)?.event),
-            }),
-        };
-        let appended = self.journal.append(event).await;
-        appended
-            .map(drop)
-            .map_err(|error| StoreError::Unavailable(format!("cannot close approval {id}: {error}")))
+    async fn first_step(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<StoredEvent>, StoreError> {
+        self.journal.line().store.event(stream_of(tenant_id), EventId::new(id)).await
     }
+}
+
+/// The payload of `approval.erased`.
+fn summary(id: Uuid, instance: &Instance, first: &StoredEvent) -> Value {
+    let ended = instance.outcome().map(|_| instance);
+    json!({
+        "approvalId": id,
+        "status": instance.status(),
+        "workflowId": instance.workflow_id,
+        "decidedAt": ended.map(|instance| instance.entered_at),
+        "proofHash": ended.map(Instance::fingerprint),
+        "startedBy": CausedBy::of(&first.envelope).and_then(|caused_by| caused_by.event),
+    })
 }
 
 fn approvals_of(stream: StreamId, events: &[StoredEvent]) -> BTreeSet<Uuid> {

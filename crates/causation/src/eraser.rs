@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use bowline_ves::Hash;
+use serde_json::Value;
 use uuid::Uuid;
 
 /// Erases a subsystem's copies. Every method MUST be idempotent; after an error it is called again.
@@ -19,9 +20,19 @@ pub trait CopyEraser: Send + Sync {
         Ok(())
     }
 
-    /// Whether an approval has ended and may be erased whole. Only the subsystem that keeps approvals says so.
-    async fn may_erase_approval(&self, _tenant_id: TenantId, _id: Uuid) -> Result<bool, StoreError> {
-        Ok(false)
+    /// What remains of an approval that has ended, and may therefore be erased whole. Only the subsystem that keeps approvals knows.
+    async fn summarize_approval(&self, _tenant_id: TenantId, _id: Uuid) -> Result<Option<Value>, StoreError> {
+        Ok(None)
+    }
+
+    /// Prevents further steps of an approval that is about to be erased. The summary is from the time of the request.
+    async fn close_approval(
+        &self,
+        _tenant_id: TenantId,
+        _id: Uuid,
+        _summary: &Value,
+    ) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// Deletes the bytes of an approval's document.

@@ -12,6 +12,8 @@ use bowline_types::{EventId, StoreId, StreamId, TenantId, public_tenant};
 use bowline_ves::erasure::is_erasure;
 use bowline_ves::{Envelope, Hash};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use uuid::Uuid;
 
 use crate::responses::AffectedEvent;
 
@@ -35,6 +37,9 @@ pub(crate) struct Details {
     pub(crate) entity: Option<Entity>,
     pub(crate) events: Vec<AffectedEvent>,
     pub(crate) rejected_events: Vec<EventId>,
+    /// What remains of each approval that is erased whole.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) summaries: BTreeMap<Uuid, Value>,
     pub(crate) next: Option<u64>,
 }
 
@@ -105,6 +110,7 @@ pub(crate) struct Planner<'j> {
     tenant_id: TenantId,
     /// Whether each approval that the plan has met is erased whole.
     approvals: BTreeMap<String, bool>,
+    pub(crate) summaries: BTreeMap<Uuid, Value>,
     seen: BTreeSet<(StoreId, EventId)>,
     pub(crate) events: Vec<AffectedEvent>,
     /// What legal holds are checked against.
@@ -122,6 +128,7 @@ impl<'j> Planner<'j> {
             journal: automation.journal(),
             tenant_id,
             approvals: BTreeMap::new(),
+            summaries: BTreeMap::new(),
             seen,
             events: Vec::new(),
             subjects: Vec::new(),
@@ -146,11 +153,17 @@ impl<'j> Planner<'j> {
         if !self.erases_approval(&first.envelope).await? {
             return Ok(false);
         }
-        if let Some(cause) = CausedBy::of(&first.envelope).and_then(|caused_by| caused_by.event)
-            && call::approval_id(cause.event_id) == first.envelope.event_id.uuid()
-            && let Some(request) = self.journal.get(self.tenant_id, cause.event_id).await?
+        let cause = CausedBy::of(&first.envelope).and_then(|caused_by| caused_by.event);
+        if let Some(cause) = cause.filter(|cause| cause.stream().tenant_id == self.tenant_id)
+            && let Some(event) = self.journal.line().store.event(cause.stream(), cause.event_id).await?
         {
-            self.select(request).await?;
+            if call::approval_id(cause.event_id) == first.envelope.event_id.uuid() {
+                self.select(event).await?;
+            } else if !event.envelope.payload.is_removed() {
+                let remains =
+                    "it started the approval and may have the same data; erase it by its ID and store";
+                self.push(&event, AffectedEvent { remains: Some(remains.to_owned()), ..unaffected(&event) });
+            }
         }
         if self.add(&first).await? {
             Box::pin(self.follow(first)).await?;
@@ -255,8 +268,11 @@ impl<'j> Planner<'j> {
         let mut is_closed = false;
         if let Ok(id) = step.entity_id.parse() {
             for eraser in self.automation.erasers() {
-                is_closed |= eraser.may_erase_approval(self.tenant_id, id).await?;
+                self.summaries.extend(
+                    eraser.summarize_approval(self.tenant_id, id).await?.map(|summary| (id, summary)),
+                );
             }
+            is_closed = self.summaries.contains_key(&id);
         }
         self.approvals.insert(step.entity_id.clone(), is_closed);
         Ok(is_closed)

@@ -186,6 +186,7 @@ impl Reconciler {
             }
         }
         details.events.extend(planner.events);
+        details.summaries.extend(planner.summaries);
         request.details = details.to_json()?;
         if planner.subjects.is_empty() {
             request.stage = Stage::Archives;

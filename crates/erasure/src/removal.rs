@@ -38,6 +38,11 @@ impl Reconciler {
         if !details.rejected_events.is_empty() {
             erasures::delete_letters(&self.engine(), requested, details.rejected_events.clone()).await?;
         }
+        for (id, summary) in &details.summaries {
+            for eraser in self.automation.erasers() {
+                eraser.close_approval(requested.tenant_id, *id, summary).await?;
+            }
+        }
         let mut result = Ok(());
         for (stream, (ids, _)) in payloads(requested.tenant_id, details) {
             for batch in ids.chunks(BATCH_EVENTS) {

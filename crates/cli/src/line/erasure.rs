@@ -71,6 +71,9 @@ pub(crate) struct EraseOptions {
 pub(crate) struct ListErasures {
     #[command(flatten)]
     stream: StreamArgs,
+    /// List the erasures that were requested with --approval, instead of a store's
+    #[arg(long)]
+    approvals: bool,
     /// Continue from the previous page
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<u64>,
@@ -184,9 +187,11 @@ async fn erase_selection(context: &Context, options: EraseOptions) -> Outcome {
 }
 
 pub(super) async fn list(context: &Context, options: ListErasures) -> Outcome {
-    let call = Call::get(&["api", "v1", "erasures"])
-        .stream(context.stream(options.stream)?)
-        .query("cursor", options.cursor);
+    let stream = match options.approvals {
+        true => StreamId::new(context.tenant(options.stream.tenant)?, APPROVALS_STORE),
+        false => context.stream(options.stream)?,
+    };
+    let call = Call::get(&["api", "v1", "erasures"]).stream(stream).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
@@ -206,6 +211,11 @@ pub(super) async fn list(context: &Context, options: ListErasures) -> Outcome {
         if let Some(problem) = &request.problem {
             output::talk(&format!("{}: {problem}", request.requested_at));
         }
+    }
+    if page.data.is_empty() {
+        output::talk(&format!(
+            "no erasure was requested in {stream}; select another with --store or --approvals"
+        ));
     }
     report_remains(&page.data);
     output::next_page(page.next);

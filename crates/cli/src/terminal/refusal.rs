@@ -52,7 +52,7 @@ fn exit(error: &ApiError) -> Exit {
         ApiError::Unsendable { .. } | ApiError::Unwritable { .. } | ApiError::NoClient { .. } => Exit::Usage,
         ApiError::Refused { status, .. } => match status {
             401 | 403 => Exit::NotAllowed,
-            404 | 409 => Exit::No,
+            404 | 409 | 410 => Exit::No,
             429 | 500..=599 => Exit::Unreachable,
             _ => Exit::Usage,
         },
@@ -88,6 +88,7 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
 fn retention_remedy(code: &str) -> Option<&'static str> {
     match code {
         "ARCHIVE_UNAVAILABLE" => Some("the node's log or `bowline archive verify` shows the cause"),
+        "APPROVAL_ERASED" => Some("`bowline stories show ID` has what remains"),
         "LEGAL_HOLD" => Some("see `bowline holds list`; erase again once the hold is released"),
         "ENTITY_NOT_FOUND" => {
             Some("check the entity's type and ID, which are case-sensitive, and --tenant and --store")

@@ -83,7 +83,7 @@ async fn one_policy_archives_whole_stories(site: Arc<TestSite>) {
     shop.node = shop.node.again().await;
     let person = Person::with_key(&site, &shop.node, ADMIN_KEY);
     purchase(&shop, "during the outage").await;
-    shop.api().get(&format!("{REQUESTS}/{approval}")).await.refused(503, "UNAVAILABLE");
+    shop.api().get(&format!("{REQUESTS}/{approval}")).await.refused(503, "ARCHIVE_UNAVAILABLE");
     fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
     assert_eq!(shop.counter().await, 3);
 
@@ -103,6 +103,9 @@ async fn a_closed_approval_is_erased_whole(site: Arc<TestSite>) {
     assert!(rejected.code != Some(0) && rejected.stderr.contains("ended"), "{rejected:?}");
 
     assert!(is_stored(&site, NAME).await);
+    let planned =
+        person.types(&erase(&shop.author, &format!("--approval {approval} --whole --dry-run"))).await;
+    assert!(planned.must(0).stderr.contains("it started the approval"), "{planned:?}");
     for _ in 0..2 {
         person.asks(&erase(&shop.author, &format!("--approval {approval} --whole"))).await;
     }

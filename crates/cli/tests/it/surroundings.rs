@@ -95,7 +95,7 @@ async fn sleeping_agents_block_no_other(site: Arc<TestSite>) {
         team.deploy(
             "echo",
             name,
-            json!({ "module": module, "manifest": { "resources": { "call_ms": 60_000 } } }),
+            json!({ "module": module, "manifest": { "resources": { "call_ms": 30_000 } } }),
         )
         .await;
     }
@@ -122,13 +122,14 @@ async fn mcp_rejects_invalid_schemas_and_unknown_origins(site: Arc<TestSite>) {
         let rejected = team.api.post("/api/v1/agents", request.to_string()).await;
         assert!(rejected.status == 400 && rejected.text.contains("input_schema"), "{}", rejected.text);
     }
-    let client = team.administrator().await.and("accept", "application/json, text/event-stream");
+    let client = team
+        .administrator()
+        .await
+        .and("accept", "application/json, text/event-stream")
+        .and("content-type", "application/json");
     let list = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/list" }).to_string();
     for (origin, status) in [(node.address(), 200), ("https://other.example", 403), ("null", 403)] {
-        assert_eq!(
-            client.and("origin", origin).post("/api/v1/mcp", list.clone()).await.status,
-            status,
-            "{origin}"
-        );
+        let response = client.and("origin", origin).post("/api/v1/mcp", list.clone()).await;
+        assert_eq!(response.status, status, "{origin}: {}", response.text);
     }
 }

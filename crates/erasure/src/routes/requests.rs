@@ -196,8 +196,11 @@ async fn plan(
             return Err(ApiError::new(Code::InvalidFieldValue, message));
         }
     }
-    let events = std::mem::take(&mut planner.events);
-    Ok((Details { reason: new.reason, requested_by, entity, events, rejected_events, next }, planner))
+    let (events, summaries) = (std::mem::take(&mut planner.events), std::mem::take(&mut planner.summaries));
+    Ok((
+        Details { reason: new.reason, requested_by, entity, events, rejected_events, summaries, next },
+        planner,
+    ))
 }
 
 fn check_erasable(treatment: Treatment) -> Result<(), ApiError> {

@@ -32,7 +32,8 @@ def episode_alone_an_archived_approval_stays_erased_after_a_restore(org):
     yield
     site.restore()
     until("the erasure to be repeated", lambda: org.api("GET", "erasures/health")["pending"] == 0)
-    check(org.request("GET", f"{REQUESTS}/{erased}")[0] == 410, "an erased approval is back")
+    status, gone = org.request("GET", f"{REQUESTS}/{erased}")
+    check(status == 410 and gone["error"]["details"]["status"] == "APPROVED", f"the erased approval is {gone}")
     listed = org.api("GET", REQUESTS)["data"]
     check([one["id"] for one in listed] == [kept] and "keep-me" in str(listed), f"the list is {listed}")
     check(("approval.approved", "noted") in org.proven(order), "erasure cut the story short")
