@@ -16,6 +16,7 @@ use toml::de::DeValue;
 const HEX_DIGITS_MAX: usize = 16;
 /// The digits of a function selector, the shortest common hexadecimal identifier.
 const SELECTOR_DIGITS: usize = 8;
+const PHONE_DIGITS_MIN: usize = 7;
 
 /// Quotes the plain scalars of `text` that are hexadecimal identifiers. Lines keep their numbers.
 ///
@@ -30,6 +31,8 @@ pub(crate) fn yaml(text: &str, is_legacy: bool) -> Result<String, String> {
         if is_identifier(&scalar, is_legacy) && text.get(range.clone()) == Some(&scalar) {
             quoted.extend([&text[copied..range.start], "\"", &scalar, "\""]);
             copied = range.end;
+        } else if !is_legacy && is_code(&scalar) {
+            return Err(must_be_quoted("would be read as a number", text, range));
         } else if is_legacy || !has_leading_zero(&scalar) {
             check_number(&scalar, text, range)?;
         }
@@ -83,6 +86,14 @@ fn is_identifier(scalar: &str, is_legacy: bool) -> bool {
         digits.len() > HEX_DIGITS_MAX
             || (!is_legacy && (digits.len() >= SELECTOR_DIGITS || has_leading_zero(digits)))
     })
+}
+
+/// A phone number, or a code such as `0012e3`, which would lose its first characters.
+fn is_code(scalar: &str) -> bool {
+    let is_phone = scalar.strip_prefix('+').is_some_and(|digits| {
+        digits.len() >= PHONE_DIGITS_MIN && digits.bytes().all(|digit| digit.is_ascii_digit())
+    });
+    is_phone || (has_leading_zero(scalar) && scalar.contains(['e', 'E']) && scalar.parse::<f64>().is_ok())
 }
 
 fn has_leading_zero(digits: &str) -> bool {

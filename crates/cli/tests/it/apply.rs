@@ -133,6 +133,8 @@ pub(crate) async fn values_arrive_unchanged_or_are_rejected(site: Arc<TestSite>)
         ),
         ("a.yaml", VALUES.replace("\"${STAGE}\"", "!env STAGE"), ["!env", "line 10"]),
         ("a.yaml", VALUES.replace("registry: line", "registry: [line]"), ["registry", "line 3"]),
+        ("a.yaml", VALUES.replace("\"123456789012345678901\"", "+4915112345678"), ["quotes", "line 12"]),
+        ("a.yaml", VALUES.replace("\"123456789012345678901\"", "0012e3"), ["quotes", "line 12"]),
         ("a.json", "{\"triggers\": [],\n\"triggers\": []}".to_owned(), ["triggers", "line 2"]),
         ("a.json", format!("[{}0]", "0,".repeat(10 << 20)), ["a.json", "16 MiB"]),
     ] {
