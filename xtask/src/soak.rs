@@ -101,13 +101,14 @@ const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 21] = [
+const TARGETS: [&str; 23] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
     "apply_variables",
     "archive_segment",
     "canonical",
+    "checkpoint",
     "cluster_frame",
     "csv_table",
     "envelope",
@@ -117,6 +118,7 @@ const TARGETS: [&str; 21] = [
     "inbound",
     "metering",
     "named_action",
+    "passfile",
     "passkey",
     "proof_bundle",
     "verifier",

@@ -27,6 +27,9 @@ const TYPES: &str = "bowline-types";
 const VES: &str = "bowline-ves";
 const RECORDS: &str = "bowline-records";
 const WORKFLOW: &str = "bowline-workflow";
+const TLOG: &str = "bowline-tlog";
+const WITNESS: &str = "bowline-witness";
+const CHECKPOINTS: &str = "bowline-checkpoints";
 const VERIFY: &str = "bowline-verify";
 const RUNTIME: &str = "bowline-runtime";
 const STORE: &str = "bowline-store";
@@ -68,7 +71,8 @@ const LAYERS: &[Row] = &[
     Row { name: VES, layer: 0, may_use: &[TYPES] },
     Row { name: RECORDS, layer: 0, may_use: &[TYPES, VES] },
     Row { name: WORKFLOW, layer: 0, may_use: &[TYPES, VES, ROUTE_MACROS] },
-    Row { name: VERIFY, layer: 0, may_use: &[TYPES, VES, RECORDS, WORKFLOW, ROUTE_MACROS] },
+    Row { name: TLOG, layer: 0, may_use: &[TYPES, VES] },
+    Row { name: VERIFY, layer: 0, may_use: &[TYPES, VES, RECORDS, TLOG, WORKFLOW, ROUTE_MACROS] },
     Row { name: "bowline-verify-wasm", layer: 0, may_use: &[VERIFY] },
     Row { name: RUNTIME, layer: 0, may_use: &[TYPES] },
     Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
@@ -85,7 +89,13 @@ const LAYERS: &[Row] = &[
     Row { name: WASM, layer: 1, may_use: &[VES] },
     Row { name: "bowline-wasm-oracle", layer: 1, may_use: &[WASM] },
     Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, WIRE, VES, RUNTIME] },
-    Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
+    Row { name: LINE, layer: 2, may_use: &[TYPES, VES, TLOG, RUNTIME, STORE] },
+    Row { name: WITNESS, layer: 2, may_use: &[TYPES, VES, TLOG, RUNTIME, DURABLE] },
+    Row {
+        name: CHECKPOINTS,
+        layer: 3,
+        may_use: &[TYPES, VES, TLOG, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+    },
     Row { name: CAUSATION, layer: 2, may_use: &[TYPES, RECORDS, VES, RUNTIME, STORE, LINE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
@@ -257,6 +267,7 @@ const LAYERS: &[Row] = &[
             APPROVALS,
             ARCHIVE,
             ERASURE,
+            CHECKPOINTS,
             CASPER,
             CENSUS,
             CHAIN,
@@ -276,6 +287,8 @@ const LAYERS: &[Row] = &[
         may_use: &[
             TYPES,
             VERIFY,
+            TLOG,
+            WITNESS,
             WIRE,
             FILES,
             VES,
@@ -300,6 +313,7 @@ const LAYERS: &[Row] = &[
             TRIGGERS,
             ARCHIVE,
             ERASURE,
+            CHECKPOINTS,
             CASPER,
             CENSUS,
             CONSUMERS,

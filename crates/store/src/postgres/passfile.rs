@@ -1,6 +1,8 @@
 //! Looks a password up in the file that a URL's `passfile` names. sqlx reads only `PGPASSFILE` and `~/.pgpass`.
 //!
-//! Each line is `host:port:database:user:password`, where `*` matches anything and `\` escapes a character.
+//! Each line is `host:port:database:user:password`, where `*` matches anything.
+
+mod line;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -18,7 +20,7 @@ pub(super) fn password(file: &Path, options: &PgConnectOptions) -> Result<Option
     let host = socket.as_deref().unwrap_or(options.get_host());
     let (port, user) = (options.get_port().to_string(), options.get_username());
     let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
-    Ok(lines.map(fields).find_map(|fields| {
+    Ok(lines.map(line::fields).find_map(|fields| {
         let [line_host, line_port, line_database, line_user, password, ..] = fields.as_slice() else {
             return None;
         };
@@ -30,17 +32,4 @@ pub(super) fn password(file: &Path, options: &PgConnectOptions) -> Result<Option
             && fits(line_user, user);
         is_match.then(|| password.clone())
     }))
-}
-
-fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut letters) = (Vec::new(), String::new(), line.chars());
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => field.push(letters.next().unwrap_or('\\')),
-            ':' => fields.push(std::mem::take(&mut field)),
-            letter => field.push(letter),
-        }
-    }
-    fields.push(field);
-    fields
 }

@@ -1,0 +1,88 @@
+//! What an export, a bundle or an approval proof carries to show that its commitments are in the log.
+//!
+//! It needs no signature of the file: removing or changing it can only make the file fail a policy.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_types::BatchId;
+use bowline_ves::{AgentPublicKey, Commitment, SecretKey, Signature};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::{Error, KeyKind, NodeHash, NoteKey, SignedCheckpoint, Statement};
+
+/// A checkpoint, with the sequencer's statement of its log's key.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Evidence {
+    /// The checkpoint.
+    pub note: SignedCheckpoint,
+    /// A key that signed it.
+    pub log_key: NoteKey,
+    /// The sequencer key that certifies `log_key`.
+    pub sequencer_key: AgentPublicKey,
+    /// Its signature.
+    pub certificate: Signature,
+    /// One for each of the file's commitments. An export has them on separate lines instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inclusions: Vec<Inclusion>,
+}
+
+/// The proof that a commitment is in a checkpoint's tree.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Inclusion {
+    /// The commitment.
+    pub batch_id: BatchId,
+    /// Its place in its stream's chain.
+    pub chain_position: u64,
+    /// The index of its entry.
+    pub index: u64,
+    /// The hashes from the entry's sibling upwards.
+    pub path: Vec<NodeHash>,
+}
+
+impl Evidence {
+    /// Certifies the log's key with the sequencer's.
+    pub fn new(note: SignedCheckpoint, log_key: NoteKey, sequencer: &SecretKey) -> Self {
+        let certificate = sequencer.sign(&certified_hash(&log_key));
+        Self { note, log_key, sequencer_key: sequencer.public(), certificate, inclusions: Vec::new() }
+    }
+
+    /// Checks the signatures against the keys that it names itself.
+    pub fn check(&self) -> Result<(), Error> {
+        self.note.verified(&[self.log_key.clone().of_kind(KeyKind::Log)?])?;
+        let is_certified = self.sequencer_key.verify(&certified_hash(&self.log_key), &self.certificate);
+        is_certified.then_some(()).ok_or_else(|| Error::new("the certificate of the log's key is invalid"))
+    }
+}
+
+impl Inclusion {
+    /// Checks that the commitment is in the checkpoint's tree.
+    pub fn check(&self, commitment: &Commitment, checkpoint: &SignedCheckpoint) -> Result<(), Error> {
+        let entry = Statement::of(self.chain_position, commitment.clone()).entry()?;
+        if self.batch_id == commitment.batch_id && checkpoint.head().includes(self.index, &entry, &self.path)
+        {
+            return Ok(());
+        }
+        let (start, end) = (commitment.sequence_start, commitment.sequence_end);
+        Err(Error::new(format!(
+            "the commitment of events {start} to {end} is not the one in the checkpoint's log"
+        )))
+    }
+}
+
+impl SignedCheckpoint {
+    /// A C2SP tlog-proof of a statement, which it has as `extra`.
+    pub fn proof_file(&self, statement: &Statement, index: u64, path: &[NodeHash]) -> String {
+        let path: String = path.iter().map(|hash| format!("{hash}\n")).collect();
+        format!(
+            "c2sp.org/tlog-proof@v1\nextra {}\nindex {index}\n{path}\n{self}",
+            STANDARD.encode(statement.to_json())
+        )
+    }
+}
+
+fn certified_hash(log_key: &NoteKey) -> [u8; 32] {
+    Sha256::new_with_prefix("BOWLINE_LOG_KEY_V1").chain_update(log_key.to_string()).finalize().into()
+}

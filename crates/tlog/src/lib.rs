@@ -1,0 +1,38 @@
+//! The formats of the checkpoint log, which follow the C2SP specifications: entries, signed checkpoints, cosignatures, tiles,
+//! witness requests and policies.
+//!
+//! `tlog_tiles` has the tree and `signed_note` the note format. This crate has no I/O, clock or randomness, because the verifier uses it.
+
+mod checkpoint;
+mod evidence;
+mod key;
+mod policy;
+mod request;
+mod statement;
+mod tile;
+mod tree;
+
+pub use checkpoint::{SignedCheckpoint, TreeHead, is_valid_origin};
+pub use evidence::{Evidence, Inclusion};
+pub use key::{KeyKind, NoteKey, NoteSigner};
+pub use policy::WitnessPolicy;
+pub use request::AddCheckpoint;
+pub use statement::{Entry, Statement, restore_tag, stream_tag};
+pub use tile::{TILE_WIDTH, Tile, TileKind};
+pub use tree::{Frontier, NodeHash, Query, StoredHashes};
+
+/// A text is not in its format, or a signature or proof does not hold.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Error(String);
+
+impl Error {
+    fn new(problem: impl ToString) -> Self {
+        Self(problem.to_string())
+    }
+}
+
+/// A decimal number without a sign or leading zeros.
+fn decimal(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|number: &u64| number.to_string() == text)
+}
