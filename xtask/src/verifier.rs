@@ -16,7 +16,7 @@ use crate::workspace::Workspace;
 const MODULE: &str = "clients/python/src/bowline_ves/wasm/verifier.wasm";
 const SUMS: &str = "crates/verify-wasm/SHA256SUMS";
 const COMPILER: &str = "crates/verify-wasm/RUSTC_VERSION";
-const CRATES: [&str; 6] = ["records", "types", "verify", "verify-wasm", "ves", "workflow"];
+const CRATES: [&str; 7] = ["records", "tlog", "types", "verify", "verify-wasm", "ves", "workflow"];
 const TARGET: &str = "wasm32-unknown-unknown";
 
 /// Writes the module, or with `--check` compares it with a new build.

@@ -22,6 +22,8 @@ export interface Policy {
   readonly agent_keys?: readonly { agent_id: string; key_id: number; public_key: string }[];
   /** The fingerprints of pinned passkeys. One of them must have signed each decision. */
   readonly passkeys?: readonly string[];
+  /** The text of a witness policy. Every file must then carry a checkpoint that meets it. */
+  readonly witness_policy?: string;
   /** The organization that the files must belong to. */
   readonly tenant_id?: string;
   /** Rejects files that no pinned key covers, and files with warnings. */

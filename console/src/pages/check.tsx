@@ -26,9 +26,10 @@ export const check = page({
     const verify = (chosen: File[]) => {
       setFiles(chosen);
       return start(async (progress) => {
-        const { keys, roots, organization = "" } = given();
+        const { keys, roots, organization = "", witnesses = "" } = given();
         const [policy, tenant_id] = [await trustedWith({ signal }, hashesOf(keys), hashesOf(roots)), organization.trim()];
-        return checkFiles(chosen, { ...policy, ...(tenant_id && { tenant_id }) }, progress);
+        const required = { ...(tenant_id && { tenant_id }), ...(witnesses.trim() && { witness_policy: witnesses }) };
+        return checkFiles(chosen, { ...policy, ...required }, progress);
       });
     };
     const remember = () => {
@@ -88,6 +89,12 @@ export const check = page({
                 name="roots"
                 rows={2}
                 hint="A root is one hash over many events, and shows that history was not rewritten since. Take it from an anchor on a chain or a commitment that you kept; for a contract's storage, take a block's state root."
+              />
+              <TextArea
+                label="Witness policy (optional)"
+                name="witnesses"
+                rows={2}
+                hint="The text of a policy file, which names a log and the witnesses that you trust. Files without their cosignatures then fail."
               />
             </form>
             <div class="actions">

@@ -56,6 +56,7 @@ struct Proof {
     #[serde(default)]
     restores: Vec<Box<RawValue>>,
     sequencer_keys: BTreeMap<u32, AgentPublicKey>,
+    checkpoint: Option<Box<RawValue>>,
 }
 
 /// A commitment's anchor on an external chain, as reported by the node. Only that chain can prove it: a verifier reads the
@@ -165,6 +166,7 @@ pub struct ProvenAction {
 pub struct Proven {
     positions: Vec<Position>,
     restores: Vec<Restore>,
+    checkpoint: Option<Box<bowline_tlog::Evidence>>,
     passkeys: passkeys::PasskeyEvidence,
     /// The organization.
     pub tenant_id: TenantId,
@@ -282,7 +284,9 @@ fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
     }
     let proven = history.ok_or_else(|| Flaw::Unreadable("it has no events".to_owned()))?;
     let restores = restore::verify_all(&proof.restores, &trusted.sequencer_keys).map_err(Flaw::Restore)?;
-    Ok(Proven { anchors: proof.anchors, restores, ..proven })
+    let checkpoint = crate::witnessed::verify_member(proof.checkpoint.as_deref(), commitments.values());
+    let checkpoint = checkpoint.map_err(Flaw::Commitment)?.map(Box::new);
+    Ok(Proven { anchors: proof.anchors, restores, checkpoint, ..proven })
 }
 
 /// A commitment of the file, which has no members but its own.

@@ -47,6 +47,7 @@ pub struct VerifiedBundle {
     pub approvals: Vec<Proven>,
     commitments: Vec<Commitment>,
     restores: Vec<Restore>,
+    checkpoint: Option<bowline_tlog::Evidence>,
 }
 
 /// A verified event.
@@ -154,7 +155,9 @@ pub fn verify(text: &str, trusted: &[AgentPublicKey]) -> Result<VerifiedBundle, 
     }
     let keys: Vec<_> = manifest.sequencer_keys.values().copied().collect();
     let restores = restore::verify_all(&manifest.restores, &keys).map_err(BundleError::Manifest)?;
+    let checkpoint = crate::witnessed::verify_member(bundle.checkpoint.as_deref(), commitments.iter());
     Ok(VerifiedBundle {
+        checkpoint: checkpoint.map_err(BundleError::Manifest)?,
         manifest,
         sequencer_key,
         steps,

@@ -3,6 +3,8 @@
 //! The rules are those of [`ExportVerifier`]. Of the file's lists, only a bounded part is kept unless the policy asks for all.
 #![doc(hidden)]
 
+use std::collections::VecDeque;
+
 use bowline_ves::erasure::Erasure;
 use bowline_ves::{
     AMBIGUOUS_PAYLOAD, Commitment, ERASED_PAYLOAD, ExportError, ExportItem, ExportReport, ExportVerifier,
@@ -14,7 +16,8 @@ use serde_json::{Value, json};
 
 use crate::event::{AMBIGUITY, describe_erasure};
 use crate::lines::Lines;
-use crate::report::{UNSIGNED_ROOTS, position_of};
+use crate::report::{Position, UNSIGNED_ROOTS, position_of};
+use crate::witnessed::ExportCheckpoint;
 use crate::{Error, ErrorCode, Policy, Report, checkpoint};
 
 /// Erasures and agent keys that a report lists. All are verified and counted.
@@ -47,6 +50,9 @@ pub fn verify(
     export.finish(policy)
 }
 
+/// The last events of an export that are compared with other files.
+pub(crate) const COMPARED_EVENTS_MAX: usize = 20_000;
+
 #[derive(Deserialize)]
 struct EventLine {
     receipt: Box<RawValue>,
@@ -60,8 +66,9 @@ pub(crate) struct ExportLines {
     commitments: Vec<Commitment>,
     /// The last ordinary commitment that is not among them.
     last: Option<Commitment>,
-    /// The line of the last event. If a restore removed any event of the file, it removed this one.
-    last_event: Vec<u8>,
+    /// The last events, newest first. If a restore removed any event of the file, it removed the newest.
+    positions: VecDeque<Position>,
+    checkpoint: ExportCheckpoint,
 }
 
 impl ExportLines {
@@ -81,7 +88,8 @@ impl ExportLines {
             lists: ExportLists::default(),
             commitments: Vec::new(),
             last: None,
-            last_event: Vec::new(),
+            positions: VecDeque::new(),
+            checkpoint: ExportCheckpoint::default(),
         }
     }
 
@@ -96,9 +104,15 @@ impl ExportLines {
             }
             Some(ExportItem::Event(_, erasure)) => {
                 lists.erasures.extend(erasure.filter(|_| has_room(lists.erasures.len())));
-                line.clone_into(&mut self.last_event);
+                let EventLine { receipt } = serde_json::from_slice(line).map_err(Error::unreadable)?;
+                self.positions.truncate(COMPARED_EVENTS_MAX - 1);
+                self.positions
+                    .push_front(position_of(&Receipt::parse(receipt.get()).map_err(Error::invalid)?));
             }
+            Some(ExportItem::Checkpoint(json)) => self.checkpoint.checkpoint(&json).map_err(at_line)?,
+            Some(ExportItem::Inclusion(json)) => self.checkpoint.inclusion(&json).map_err(at_line)?,
             Some(ExportItem::Commitment(commitment)) => {
+                self.checkpoint.commitment(&commitment).map_err(at_line)?;
                 let is_mentioned = policy.roots.contains(&commitment.merkle_root)
                     || policy.checkpoints.iter().any(|known| known.matches(&commitment));
                 let is_wanted = is_mentioned || commitment.corrects.is_some() || self.commitments.is_empty();
@@ -118,18 +132,28 @@ impl ExportLines {
         self.commitments.extend(self.last);
         let summary = ExportReport { commitments: self.commitments, ..self.verifier.finish()? };
         let mut export = VerifiedExport { summary, lists: self.lists };
-        let ExportReport { commitment_count, correction_count, agent_keys_from_file, .. } = export.summary;
+        let ExportReport {
+            commitment_count,
+            correction_count,
+            agent_keys_from_file,
+            event_count,
+            committed_event_count,
+            ..
+        } = export.summary;
+        let checkpoint = self.checkpoint.finish(event_count - committed_event_count)?;
         let unsigned = [
             ("commitment.merkle_root", commitment_count + correction_count),
             ("agent_key.public_key", agent_keys_from_file),
         ];
-        export.summary.unproven.extend(unsigned.into_iter().filter(|(_, count)| *count > 0));
+        export.summary.unproven.remove("checkpoint");
+        export
+            .summary
+            .unproven
+            .extend(unsigned.into_iter().filter(|(_, count)| *count > 0 && checkpoint.is_none()));
         let mut report = export.report(policy)?;
-        if !self.last_event.is_empty() {
-            let EventLine { receipt } =
-                serde_json::from_slice(&self.last_event).map_err(Error::unreadable)?;
-            report.positions.push(position_of(&Receipt::parse(receipt.get()).map_err(Error::invalid)?));
-        }
+        report.add_checkpoint(checkpoint.as_ref(), policy)?;
+        let mut report = report.enforce(policy)?;
+        report.positions.extend(self.positions);
         Ok((export, report))
     }
 }
@@ -175,7 +199,7 @@ impl VerifiedExport {
                 self.summary.commitments.iter().map(Commitment::to_json).collect();
             report.details["agent_keys"] = json!(self.lists.agent_keys);
         }
-        report.enforce(policy)
+        Ok(report)
     }
 
     fn report_commitments(&self, policy: &Policy, report: &mut Report) -> Result<(), Error> {

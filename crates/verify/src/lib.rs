@@ -24,7 +24,9 @@ mod restore;
 mod selection;
 pub mod state;
 mod verifier;
+mod witnessed;
 
+pub use bowline_tlog::WitnessPolicy;
 pub use checkpoint::Checkpoint;
 pub use error::{Error, ErrorCode};
 pub use policy::{AgentKey, Kind, Policy};

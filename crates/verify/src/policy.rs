@@ -6,7 +6,7 @@ use bowline_types::{AgentId, TenantId};
 use bowline_ves::{AgentPublicKey, Hash};
 use serde::Deserialize;
 
-use crate::Checkpoint;
+use crate::{Checkpoint, WitnessPolicy};
 
 /// The keys, roots and requirements for one verification.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -26,6 +26,10 @@ pub struct Policy {
     /// The fingerprints of pinned passkeys. If there are any, one of them must have signed each decision, and every file
     /// must be an approval proof, a bundle or restore records.
     pub passkeys: Vec<Hash>,
+    /// The trusted logs and witnesses; in JSON, the text of a policy file. If it is set, every file but restore records must
+    /// carry a checkpoint that meets it and that covers all of the file's events.
+    #[serde(deserialize_with = "not_null")]
+    pub witness_policy: Option<WitnessPolicy>,
     /// The organization that the files must belong to. One sequencer key serves all of a node's organizations.
     pub tenant_id: Option<TenantId>,
     /// Rejects files that no pinned key covers, and files with warnings.
@@ -93,4 +97,9 @@ impl Policy {
     pub(crate) fn allows_root(&self, root: &Hash) -> bool {
         self.roots.is_empty() || self.roots.contains(root)
     }
+}
+
+/// A caller whose policy file is missing must not verify without it.
+fn not_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<WitnessPolicy>, D::Error> {
+    WitnessPolicy::deserialize(deserializer).map(Some)
 }

@@ -54,7 +54,7 @@ pub struct Report {
     pub checkpoints: Vec<Checkpoint>,
     /// For a single export, bundle, approval proof or state proof, the members of `bowline verify --output json`.
     pub details: Value,
-    /// The events whose position a receipt proves. Of an export, only the last.
+    /// The events whose position a receipt proves. Of an export, only the last ones.
     #[serde(skip)]
     pub(crate) positions: Vec<Position>,
     #[serde(skip)]
@@ -62,6 +62,9 @@ pub struct Report {
     /// Whether the file was compared with the pinned passkeys. Any other cannot satisfy such a policy.
     #[serde(skip)]
     pub(crate) meets_passkey_pins: bool,
+    /// The same for the witness policy.
+    #[serde(skip)]
+    pub(crate) meets_witness_policy: bool,
 }
 
 /// An event's place in the log, with the hash that the sequencer signed for it.
@@ -137,6 +140,7 @@ impl Report {
             positions: Vec::new(),
             restores: Vec::new(),
             meets_passkey_pins: false,
+            meets_witness_policy: false,
         };
         if let Some(tenant_id) = tenant_id {
             report.found(format!("It belongs to the organization {tenant_id}"), "");
@@ -191,6 +195,8 @@ impl Report {
             }
         } else if !policy.passkeys.is_empty() && !self.meets_passkey_pins {
             "only an approval proof or a bundle can show that a pinned passkey signed".to_owned()
+        } else if policy.witness_policy.is_some() && !self.meets_witness_policy {
+            "the policy requires a checkpoint, and the file has none; ask for a file that was made with --witnessed".to_owned()
         } else if policy.strict && self.verdict == Verdict::Unpinned {
             "strict verification failed: no pinned key or root covers the file".to_owned()
         } else if policy.strict && !self.warnings.is_empty() {

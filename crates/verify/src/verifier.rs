@@ -117,13 +117,15 @@ impl Progress {
 
     fn finish(mut self) -> Result<Report, Error> {
         self.close()?;
-        let has_uncompared = !self.exports.is_empty() && self.exports.len() + self.documents.len() > 1;
+        let has_uncompared =
+            self.exports.iter().any(|export| export.positions.len() == crate::export::COMPARED_EVENTS_MAX)
+                && self.exports.len() + self.documents.len() > 1;
         let reports = self.exports.into_iter().chain(selection::verify(&self.documents, &self.policy)?);
         let mut report =
             reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))?;
         if has_uncompared {
             report.not_proven(
-                "An export is not compared with the other files, except for its last event, so they may be from different histories.",
+                format!("Only the last {} events of an export were compared with the other files, which may be from another history.", crate::export::COMPARED_EVENTS_MAX),
             );
         }
         if report.findings.is_empty() {

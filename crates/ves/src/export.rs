@@ -13,6 +13,8 @@
 //! Version 2 is for hybrid signatures: a key may have `ml_dsa_65_public_key`, and its events have `agent_signature_bundle`.
 //! Version 3 is a superset of version 2. Its header may have `key_successions`, and `{"erasure":{…}}` precedes each
 //! erased event, with no other event in between.
+//! Version 4 adds `{"checkpoint":{…}}` as the second line and `{"inclusion":{…}}` after each commitment, which this crate
+//! passes on unverified. Its end line has the sequencer's `signature` of the content hash.
 //!
 //! The writer refuses lines that would make the file unverifiable: a gap, a repeated number, a commitment out
 //! of place, an end before the last event.
@@ -26,9 +28,9 @@ use uuid::Uuid;
 
 use crate::commitment::Commitment;
 use crate::envelope::Envelope;
-use crate::hash::Hash;
+use crate::hash::{Hash, Signature};
 use crate::hybrid::{MlDsaPublicKey, MlDsaSignature};
-use crate::keys::AgentPublicKey;
+use crate::keys::{AgentPublicKey, SecretKey};
 use crate::receipt::Receipt;
 use crate::succession::KeySuccession;
 
@@ -38,6 +40,8 @@ pub const EXPORT_VERSION: u32 = 1;
 pub(crate) const HYBRID_EXPORT_VERSION: u32 = 2;
 
 pub(crate) const EXPORT_VERSION_3: u32 = 3;
+
+pub(crate) const CHECKPOINT_EXPORT_VERSION: u32 = 4;
 
 /// One of the sequencer's public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +128,16 @@ pub(crate) struct WireEnd {
     pub(crate) event_count: u64,
     pub(crate) head_sequence: u64,
     pub(crate) content_hash: Hash,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) signature: Option<Signature>,
+}
+
+impl WireEnd {
+    /// What the sequencer signs.
+    pub(crate) fn signing_hash(&self) -> [u8; 32] {
+        let hasher = Sha256::new_with_prefix("BOWLINE_EXPORT_V1").chain_update(self.content_hash.as_bytes());
+        hasher.chain_update(self.head_sequence.to_be_bytes()).finalize().into()
+    }
 }
 
 /// Writes an export line by line. Errors of the sink are passed on; a misuse is `InvalidInput` and writes nothing.
@@ -155,6 +169,18 @@ impl<W: Write> ExportWriter<W> {
     /// Starts a file of version 3, which can also contain erasures and the successions of the sequencer's keys.
     pub fn new_v3(sink: W, header: &ExportHeader, successions: &[KeySuccession]) -> io::Result<Self> {
         Self::start(sink, header, EXPORT_VERSION_3, Some(successions.to_vec()))
+    }
+
+    /// Starts a file of version 4 with a checkpoint, which is one line of JSON. End it with [`Self::finish_signed`].
+    pub fn new_v4(
+        sink: W,
+        header: &ExportHeader,
+        successions: &[KeySuccession],
+        checkpoint: &str,
+    ) -> io::Result<Self> {
+        let mut writer = Self::start(sink, header, CHECKPOINT_EXPORT_VERSION, Some(successions.to_vec()))?;
+        write!(writer.line, "{{\"checkpoint\":{checkpoint}}}")?;
+        writer.write_line().map(|()| writer)
     }
 
     fn start(
@@ -279,16 +305,40 @@ impl<W: Write> ExportWriter<W> {
         self.write_line()
     }
 
+    /// Writes the proof that the checkpoint includes the commitment that was just written, as one line of JSON.
+    pub fn inclusion(&mut self, inclusion: &str) -> io::Result<()> {
+        if self.version < CHECKPOINT_EXPORT_VERSION {
+            return Err(misuse("an inclusion proof requires an export of version 4"));
+        }
+        write!(self.line, "{{\"inclusion\":{inclusion}}}")?;
+        self.write_line()
+    }
+
     /// Writes the end line and flushes. `head_sequence` is the stream's last number when the export was
     /// made. Returns the sink and the content hash.
-    pub fn finish(mut self, head_sequence: u64) -> io::Result<(W, Hash)> {
+    pub fn finish(self, head_sequence: u64) -> io::Result<(W, Hash)> {
+        self.end(head_sequence, None)
+    }
+
+    /// [`Self::finish`] for any version. From version 4 on, `key` signs the file and must be among the header's.
+    pub fn finish_signed(self, head_sequence: u64, key: &SecretKey) -> io::Result<(W, Hash)> {
+        let key = Some(key).filter(|_| self.version >= CHECKPOINT_EXPORT_VERSION);
+        self.end(head_sequence, key)
+    }
+
+    fn end(mut self, head_sequence: u64, key: Option<&SecretKey>) -> io::Result<(W, Hash)> {
+        if key.is_none() && self.version >= CHECKPOINT_EXPORT_VERSION {
+            return Err(misuse("an export of version 4 must be signed"));
+        }
         if self.next != self.sequence_end + 1 {
             return Err(misuse("events of the range are missing"));
         }
         let content_hash = Hash::new(self.content.clone().finalize().into());
         let event_count = self.next - self.sequence_start;
         self.line.extend_from_slice(b"{\"end\":");
-        serde_json::to_writer(&mut self.line, &WireEnd { event_count, head_sequence, content_hash })?;
+        let mut end = WireEnd { event_count, head_sequence, content_hash, signature: None };
+        end.signature = key.map(|key| key.sign(&end.signing_hash()));
+        serde_json::to_writer(&mut self.line, &end)?;
         self.line.push(b'}');
         self.write_line()?;
         self.sink.flush()?;

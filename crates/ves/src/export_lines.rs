@@ -99,6 +99,10 @@ pub enum ExportItem {
     Event(u64, Option<Erasure>),
     /// A commitment or a correction.
     Commitment(Box<Commitment>),
+    /// The JSON of the file's checkpoint, which is not verified here.
+    Checkpoint(String),
+    /// The JSON of the proof that the checkpoint includes the preceding commitment, which is not verified here.
+    Inclusion(String),
 }
 
 impl ExportVerifier {

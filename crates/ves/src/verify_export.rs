@@ -18,8 +18,8 @@ use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, UNPROVEN_MEMBERS};
 use crate::erasure::{self, Erasure};
 use crate::export::{
-    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey, HYBRID_EXPORT_VERSION, SequencerKeyRecord,
-    WireEnd, WireHeader,
+    CHECKPOINT_EXPORT_VERSION, EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey,
+    HYBRID_EXPORT_VERSION, SequencerKeyRecord, WireEnd, WireHeader,
 };
 use crate::export_error::ExportError;
 use crate::export_lines::ExportItem;
@@ -69,6 +69,15 @@ struct WireLine<'a> {
     commitment: Option<&'a RawValue>,
     end: Option<&'a RawValue>,
     erasure: Option<&'a RawValue>,
+}
+
+/// The lines that version 4 adds.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CheckpointLine<'a> {
+    #[serde(borrow)]
+    Checkpoint(&'a RawValue),
+    Inclusion(&'a RawValue),
 }
 
 /// The fields that the sequencer adds to an envelope.
@@ -138,6 +147,15 @@ impl Verifier {
     pub(crate) fn line(&mut self, line: Line<'_>) -> Result<LineKind, ExportError> {
         if line.text.trim().is_empty() {
             return Err(ExportError::BadLine { line: line.number, problem: "the line is empty".to_owned() });
+        }
+        if self.version >= CHECKPOINT_EXPORT_VERSION
+            && let Ok(added) = serde_json::from_str(line.text)
+        {
+            self.unproven.insert("checkpoint", 1);
+            return Ok(LineKind::Item(match added {
+                CheckpointLine::Checkpoint(json) => ExportItem::Checkpoint(json.get().to_owned()),
+                CheckpointLine::Inclusion(json) => ExportItem::Inclusion(json.get().to_owned()),
+            }));
         }
         let wire: WireLine<'_> =
             serde_json::from_str(line.text).map_err(|problem| self.unreadable(line, &in_line(problem)))?;
@@ -362,6 +380,8 @@ impl Verifier {
         if end.content_hash != content_hash {
             return Err(ExportError::ContentHash { computed: content_hash, expected: end.content_hash });
         }
+        self.check_end_signature(end)
+            .map_err(|problem| ExportError::BadLine { line, problem: problem.to_owned() })?;
         Ok(ExportReport {
             stream: self.header.stream,
             event_count,
@@ -380,6 +400,28 @@ impl Verifier {
             content_hash,
             unproven: mem::take(&mut self.unproven),
         })
+    }
+
+    fn check_end_signature(&mut self, end: &WireEnd) -> Result<(), &'static str> {
+        let Some(signature) = end.signature else {
+            return if self.version < CHECKPOINT_EXPORT_VERSION {
+                Ok(())
+            } else {
+                Err("the end line has no signature")
+            };
+        };
+        if self.version < CHECKPOINT_EXPORT_VERSION {
+            return Err("a signature in the end line requires format version 4");
+        }
+        if !self.trusted_keys().iter().any(|key| key.public_key.verify(&end.signing_hash(), &signature)) {
+            return Err("no trusted sequencer key signed this content");
+        }
+        for name in
+            ["header.exported_at", "end.head_sequence", "commitment.batch_id", "commitment.committed_at"]
+        {
+            self.unproven.remove(name);
+        }
+        Ok(())
     }
 
     fn bad_event(&self, sequence_number: u64, line: u64, problem: String) -> ExportError {
@@ -408,8 +450,8 @@ fn parse_header(text: &str) -> Result<(u32, ExportHeader, Vec<KeySuccession>), S
         bowline_export: u32,
     }
     let Version { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if !(EXPORT_VERSION..=EXPORT_VERSION_3).contains(&bowline_export) {
-        return Err(format!("format version {bowline_export}; this verifier supports 1 to 3"));
+    if !(EXPORT_VERSION..=CHECKPOINT_EXPORT_VERSION).contains(&bowline_export) {
+        return Err(format!("format version {bowline_export}; this verifier supports 1 to 4"));
     }
     let wire: WireHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;
     if wire.key_successions.is_some() && bowline_export < EXPORT_VERSION_3 {

@@ -25,6 +25,9 @@ from .signing import (
     check_event_format,
     check_format,
     check_receipt_format,
+    is_signed,
+    sha256,
+    u64,
     unhex,
     verify_event,
 )
@@ -165,10 +168,10 @@ class _Verifier:
         agent_keys: Mapping[tuple[str, int], bytes],
         trust_successors: bool,
     ) -> None:
-        check_format("export", header["bowline_export"], 3)
-        successions = header.pop("key_successions", []) if header["bowline_export"] == 3 else []
-        if header["bowline_export"] not in (1, 2, 3) or set(header) != _HEADER_MEMBERS:
-            raise VerificationError("not the header of an export of version 1 to 3")
+        check_format("export", header["bowline_export"], 4)
+        successions = header.pop("key_successions", []) if header["bowline_export"] in (3, 4) else []
+        if header["bowline_export"] not in (1, 2, 3, 4) or set(header) != _HEADER_MEMBERS:
+            raise VerificationError("not the header of an export of version 1 to 4")
         self.stream = Stream(header["tenant_id"], header["store_id"])
         self.start, self.end = header["sequence_start"], header["sequence_end"]
         if self.start < 1 or self.end - self.start + 1 != header["event_count"] or header["event_count"] < 0:
@@ -206,6 +209,9 @@ class _Verifier:
             self._commitment(value["commitment"], line)
         elif members == {"erasure"}:
             self._erasure(value)
+        elif members in ({"checkpoint"}, {"inclusion"}) and self.version >= 4:
+            # Only `verify_files` checks these.
+            self.unproven["checkpoint"] = 1
         else:
             raise VerificationError("expected one of agent_key, event with receipt, commitment, end, erasure")
 
@@ -286,6 +292,12 @@ class _Verifier:
         self.chain.finish(reaches_head=end["head_sequence"] == self.end)
         if unhex(end["content_hash"], 32) != content_hash:
             raise VerificationError("every part is right, but the bytes are not the written ones")
+        if self.version >= 4:
+            message = sha256("BOWLINE_EXPORT_V1", content_hash, u64(end["head_sequence"]))
+            if not any(is_signed(key, message, unhex(end["signature"], 64)) for key in self.sequencers.values()):
+                raise VerificationError("no trusted sequencer key signed this content")
+            for member in ("header.exported_at", "end.head_sequence", "commitment.batch_id", "commitment.committed_at"):
+                del self.unproven[member]
         return ExportReport(
             stream=self.stream,
             sequence_start=self.start,

@@ -64,6 +64,7 @@ pub(crate) fn apply(
             Proven {
                 positions: Vec::new(),
                 restores: Vec::new(),
+                checkpoint: None,
                 passkeys: PasskeyEvidence::default(),
                 tenant_id,
                 sequencer_keys: Vec::new(),

@@ -41,6 +41,7 @@ impl Proven {
         report.details["sequencer_key_given"] = json!(policy.is_pinned());
         report.details["roots_given"] = json!(!policy.roots.is_empty());
         report.details["unproven"] = json!(UNPROVEN);
+        report.add_checkpoint(self.checkpoint.as_deref(), policy)?;
         enforce_pins(std::slice::from_ref(self), policy)?;
         report.meets_passkey_pins = true;
         report.add_restores(&self.restores);

@@ -18,7 +18,7 @@ pub const FORMAT: &str = "bowline-proof-bundle/1";
 /// The format of a bundle with an erased event, which an older verifier would report as tampering.
 pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 
-/// The format of a bundle with restore records, named actions' calls, clients' joined events or passkeys.
+/// The format of a bundle with a checkpoint, restore records, erased approvals, named actions' calls, clients' joined events or passkeys.
 pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 
 /// A story with everything that is needed to verify it offline.
@@ -26,7 +26,7 @@ pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls or joined events.
+    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls, joined events or a checkpoint.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]
@@ -37,6 +37,10 @@ pub struct Bundle {
     /// Each step's event with its receipt and inclusion proof, in the order of the manifest.
     #[schema(value_type = Vec<Object>)]
     pub events: Vec<ProvenEvent>,
+    /// A checkpoint with an inclusion proof for each commitment, if one was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub checkpoint: Option<Box<RawValue>>,
 }
 
 /// What the node states about a bundle.

@@ -13,7 +13,7 @@ use crate::{Error, Policy, Report};
 
 impl VerifiedBundle {
     pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
-        let Self { manifest, sequencer_key, steps, approvals, commitments, restores } = self;
+        let Self { manifest, sequencer_key, steps, approvals, commitments, restores, checkpoint } = self;
         if let Some(other) =
             commitments.iter().find(|commitment| !policy.allows_root(&commitment.merkle_root))
         {
@@ -74,6 +74,7 @@ impl VerifiedBundle {
             "anchors": manifest.anchors, "anchors_checked": false,
             "sequencer_key": sequencer_key, "sequencer_key_given": policy.is_pinned(), "unproven": UNPROVEN,
         });
+        report.add_checkpoint(checkpoint.as_ref(), policy)?;
         enforce_pins(approvals, policy)?;
         report.meets_passkey_pins = true;
         report.add_restores(restores);
