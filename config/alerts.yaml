@@ -51,6 +51,22 @@ groups:
           summary: '{{ $labels.instance }} has stopped signing events'
           cause: 'The database has lost acknowledged events, as after a failover to an asynchronous standby.'
           fix: 'bowline doctor; then docs/operations/backups.md'
+      - alert: CheckpointLogStopped
+        expr: max(bowline_checkpoint_log_stopped) == 1
+        for: 5m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'The checkpoint log signs no new checkpoints'
+          cause: 'A restore lost entries that were signed, or a commitment is damaged. Events are not affected.'
+          fix: 'bowline checkpoints status; then docs/guides/witnesses.md'
+      - alert: WitnessFailing
+        expr: max(bowline_checkpoint_witnesses_failing) > 0
+        for: 15m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $value }} of the witnesses do not cosign'
+          cause: 'A witness is down or slow, or its monitor has raised an alarm. Events are not affected.'
+          fix: 'bowline checkpoints status; then contact the operator of that witness'
       - alert: BackupOverdue
         expr: max(bowline_backup_overdue) == 1
         for: 2h

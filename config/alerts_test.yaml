@@ -670,3 +670,17 @@ tests:
       - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing"})'
         eval_time: 135m
         exp_samples: []
+  - name: "a stopped checkpoint log and a failing witness fire until they end"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_checkpoint_log_stopped{instance="x"}', values: '1x20 0x10' }
+      - { series: 'bowline_checkpoint_witnesses_failing{instance="x"}', values: '2x20 0x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Checkpoint.*|Witness.*"})'
+        eval_time: 18m
+        exp_samples:
+          - { labels: '{alertname="CheckpointLogStopped", severity="P1"}', value: 1 }
+          - { labels: '{alertname="WitnessFailing", severity="P2"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname=~"Checkpoint.*|Witness.*"})'
+        eval_time: 25m
+        exp_samples: []

@@ -7,7 +7,7 @@
 mod cluster;
 mod declarations;
 mod files;
-mod http;
+pub(crate) mod http;
 mod interface;
 pub(crate) mod libraries;
 mod manifest;

@@ -43,6 +43,10 @@ pub struct Proof {
     /// The keys of the sequencers that signed the receipts, by version.
     #[schema(value_type = BTreeMap<String, String>)]
     pub sequencer_keys: BTreeMap<u32, AgentPublicKey>,
+    /// A checkpoint with an inclusion proof for each commitment, if one was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub checkpoint: Option<Box<RawValue>>,
 }
 
 /// An event with its inclusion proof.

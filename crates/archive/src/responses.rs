@@ -1,4 +1,6 @@
 //! The response bodies of the archive's routes.
+//!
+//! They contain no rules; the routes fill them from the store's records.
 
 use bowline_types::{StoreId, TenantId};
 use serde::{Deserialize, Serialize};

@@ -96,6 +96,15 @@ impl<S: Clone + Send + Sync + 'static> Route<S> {
         )
     }
 
+    /// Lets the path's last parameter contain slashes.
+    #[must_use]
+    pub fn spanning_segments(mut self) -> Self {
+        if let Some(brace) = self.path.rfind('{') {
+            self.path.insert(brace + 1, '*');
+        }
+        self
+    }
+
     #[inline(never)]
     fn on_erased(mut self, annotation: fn() -> Annotation, handler: ErasedHandler<S>) -> Self {
         let annotation = annotation();

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bowline_store::{
     AgentKeyName, ReadQuery, StoreError, StoredEvent, archive, erasures, key_bundles, key_successions,
 };
+use bowline_tlog::Evidence;
 use bowline_types::{AgentId, StreamId, public_tenant};
 use bowline_ves::erasure::{self, ErasureError};
 use bowline_ves::{
@@ -19,7 +20,7 @@ use bowline_ves::{
 };
 
 use crate::export_chain::ChainReader;
-use crate::{ErasureRecords, Handle};
+use crate::{CheckpointLog, ErasureRecords, Handle};
 
 /// The limits of one piece, which equal those of the HTTP server's long responses.
 const PIECE_ITEMS: usize = 500;
@@ -42,6 +43,8 @@ pub struct Export {
     writer: Option<ExportWriter<Sink>>,
     chain: ChainReader,
     known_keys: HashSet<(AgentId, u32)>,
+    /// The log and the size of the file's checkpoint, if it has one.
+    checkpoint: Option<(Arc<dyn CheckpointLog>, u64)>,
 }
 
 impl fmt::Debug for Export {
@@ -82,6 +85,17 @@ impl Export {
         range: RangeInclusive<u64>,
         head: u64,
     ) -> Result<Self, StoreError> {
+        Self::begin_with(line, stream, range, head, None).await
+    }
+
+    /// The same with a checkpoint of that log, which must include the commitments of all events in the range.
+    pub async fn begin_with(
+        line: Handle,
+        stream: StreamId,
+        range: RangeInclusive<u64>,
+        head: u64,
+        checkpoint: Option<(Arc<dyn CheckpointLog>, Evidence)>,
+    ) -> Result<Self, StoreError> {
         let (signer, engine, sink) = (line.current_signer(), line.store.engine(), Sink::default());
         let (next, end) = (*range.start(), *range.end());
         let mut sequencer_keys = Vec::new();
@@ -104,16 +118,38 @@ impl Export {
         let is_hybrid = key_bundles::has_signatures(&engine, stream).await?;
         let chain = ChainReader::open(Arc::clone(&line.store), stream, range).await?;
         let mut erasure_keys = Vec::new();
-        let writer = if may_have_erasures || !successions.is_empty() {
+        let writer = if may_have_erasures || !successions.is_empty() || checkpoint.is_some() {
             erasure_keys.extend(header.sequencer_keys.iter().map(|key| key.public_key));
-            ExportWriter::new_v3(sink.clone(), &header, &successions)
+            match &checkpoint {
+                Some((_, evidence)) => ExportWriter::new_v4(
+                    sink.clone(),
+                    &header,
+                    &successions,
+                    &serde_json::json!(evidence).to_string(),
+                ),
+                None => ExportWriter::new_v3(sink.clone(), &header, &successions),
+            }
         } else if is_hybrid {
             ExportWriter::new_hybrid(sink.clone(), &header)
         } else {
             ExportWriter::new(sink.clone(), &header)
         };
         let (writer, known_keys) = (Some(writer.map_err(Broken::from)?), HashSet::new());
-        Ok(Self { line, signer, erasure_keys, stream, next, end, head, sink, writer, chain, known_keys })
+        let checkpoint = checkpoint.map(|(log, evidence)| (log, evidence.note.head().size));
+        Ok(Self {
+            line,
+            signer,
+            erasure_keys,
+            stream,
+            next,
+            end,
+            head,
+            sink,
+            writer,
+            chain,
+            known_keys,
+            checkpoint,
+        })
     }
 
     /// The next whole lines of the file; `None` after the last. An export cannot continue after an error.
@@ -123,7 +159,7 @@ impl Export {
             Box::pin(self.write_events(&mut writer)).await?;
         }
         if self.next > self.end {
-            writer.finish(self.head).map_err(Broken::from)?;
+            writer.finish_signed(self.head, &self.signer.key).map_err(Broken::from)?;
         } else {
             self.writer = Some(writer);
         }
@@ -156,6 +192,11 @@ impl Export {
             writer.event_with(&event.envelope, &receipt, signatures.get(&event.signing_hash))?;
             while let Some(commitment) = self.chain.next_at(number).await? {
                 writer.commitment(&commitment)?;
+                if let Some((log, size)) = &self.checkpoint {
+                    writer.inclusion(
+                        &serde_json::json!(log.inclusion(commitment.batch_id, *size).await?).to_string(),
+                    )?;
+                }
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 
 mod appender;
 pub mod authorship;
+mod checkpoints;
 pub mod checks;
 mod commitment_json;
 mod commitments;
@@ -37,6 +38,7 @@ mod upper_levels;
 mod verifier;
 
 pub use appender::{AppendError, Appender};
+pub use checkpoints::{CheckpointError, CheckpointKind, CheckpointLog, Checkpoints};
 pub use commitment_json::commitment_json;
 pub use commitments::{CommitError, CommitRange, Commitments, ProofAnswer, ProveError};
 pub use config::{AutoCommit, CommitmentPolicy, Config, DeadLetterConfig};

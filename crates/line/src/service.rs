@@ -57,6 +57,8 @@ pub struct Handle {
     pub reader: LineReader,
     /// Commits ranges, and proves events.
     pub commitments: Commitments,
+    /// Proves that commitments are in the checkpoint log.
+    pub checkpoints: crate::Checkpoints,
     /// The store, for access that does not concern order: keys, cursors, health.
     pub store: Arc<dyn LineStore>,
     /// The sequencer's identity and key at startup.
@@ -141,6 +143,7 @@ impl Service {
             intake,
             reader: LineReader::new(Arc::clone(&store), poll),
             commitments,
+            checkpoints: crate::Checkpoints::default(),
             store,
             signer: signer.current(),
             shared_signer: signer,

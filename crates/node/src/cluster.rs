@@ -112,7 +112,7 @@ async fn share_secrets_key(config: &Config, settings: &mut Settings) -> Result<(
     Ok(())
 }
 
-/// Unless this member holds the log, disables the subsystems that have their own listeners or sources of events.
+/// Unless this member holds the log, disables the subsystems that have their own listeners, sources of events or peers.
 fn restrict_to_holder(config: &mut Config, mut log: EventLog) -> EventLog {
     let original = config.clone();
     #[cfg(feature = "chain")]
@@ -120,6 +120,7 @@ fn restrict_to_holder(config: &mut Config, mut log: EventLog) -> EventLog {
         log.follows_chain = config.chain.mode == bowline_chain::Mode::Follower;
     }
     let disabled: &[bool] = &[
+        std::mem::take(&mut config.checkpoints).origin.is_some(),
         #[cfg(feature = "approvals")]
         std::mem::take(&mut config.approvals.enabled),
         #[cfg(feature = "casper")]

@@ -92,9 +92,23 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         )),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
+        boxed(checkpoints(config)),
         boxed(bowline_erasure::ErasurePart::new(config.erasure.clone(), archive.offer())),
         boxed(archive),
     ])
+}
+
+/// The checkpoint log, whose key is encrypted like the secrets of triggers.
+fn checkpoints(config: &Config) -> bowline_checkpoints::CheckpointsPart {
+    #[cfg(feature = "triggers")]
+    let secrets_key = config.triggers.secrets_key.clone();
+    #[cfg(not(feature = "triggers"))]
+    let secrets_key = None;
+    bowline_checkpoints::CheckpointsPart::new(
+        config.checkpoints.clone(),
+        secrets_key,
+        config.data.join(crate::continuity::FOLDER),
+    )
 }
 
 /// Archival, which stays behind the consumers.

@@ -101,6 +101,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         86 "0086_exclude_unrecorded_use_min_75",
         88 "0088_shared_records_min_75",
         90 "0090_continuity_min_75",
+        91 "0091_checkpoint_log_min_75",
     ],
 };
 

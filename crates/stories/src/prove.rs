@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use bowline_causation::{Link, names, restores};
 use bowline_http::ApiError;
-use bowline_line::{CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError};
+use bowline_line::{
+    CheckpointKind, CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError,
+};
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
 use bowline_verify::bundle::{
@@ -23,7 +25,12 @@ use crate::story::{PAYLOAD_BYTES_MAX, STEPS_MAX, Story};
 const COMMITS_MAX: usize = 16;
 
 /// Returns the bundle as JSON.
-pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Result<String, ApiError> {
+pub(crate) async fn prove(
+    line: &Handle,
+    story: Story,
+    may_commit: bool,
+    checkpoint: Option<CheckpointKind>,
+) -> Result<String, ApiError> {
     if let Some(first) = story.orphan() {
         return Err(imported(first));
     }
@@ -102,13 +109,19 @@ pub(crate) async fn prove(line: &Handle, story: Story, may_commit: bool) -> Resu
         let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }
-    if needs_format_3 || !manifest.restores.is_empty() {
+    let checkpoint = match checkpoint {
+        Some(kind) => Some(line.checkpoints.prove(&Vec::from_iter(batches), kind).await),
+        None => None,
+    };
+    let checkpoint = checkpoint.transpose().map_err(|error| ApiError::told(error.into_response()))?;
+    if needs_format_3 || !manifest.restores.is_empty() || checkpoint.is_some() {
         format = RESTORE_FORMAT;
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
-    let text = serde_json::to_string(&Bundle { format: format.to_owned(), manifest, signature, events })
-        .map_err(internal)?;
+    let text =
+        serde_json::to_string(&Bundle { format: format.to_owned(), manifest, signature, events, checkpoint })
+            .map_err(internal)?;
     bowline_runtime::compute(move || bowline_verify::bundle::verify(&text, &[]).map(|_| text))
         .await
         .map_err(internal)?

@@ -32,6 +32,14 @@ struct StoryQuery {
     wait: Option<u64>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct BundleQuery {
+    /// `signed` or `witnessed`: add a checkpoint that includes the story's commitments.
+    #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
+    checkpoint: Option<bowline_line::CheckpointKind>,
+}
+
 /// An event with its causes and effects.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Story)]
@@ -177,21 +185,25 @@ async fn get(
 
 /// Create a story's proof bundle. With write permission, uncommitted events are committed first.
 #[utoipa::path(post, path = "/api/v1/stories/{id}/bundle", operation_id = "prove_story", tag = "stories",
-    params(("id" = String, Path, description = "The ID of any step, or a transaction hash")),
+    params(("id" = String, Path, description = "The ID of any step, or a transaction hash"), BundleQuery),
     request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 200, description = "The bundle", body = bowline_verify::bundle::Bundle),
-    (status = 404, description = "`EVENT_NOT_FOUND`, or `NOT_COMMITTED` for a read-only credential")))]
+    (status = 404, description = "`EVENT_NOT_FOUND`, or `NOT_COMMITTED` for a read-only credential"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the node has no checkpoint log, or no witnesses"),
+    (status = 503, description = "The checkpoint is not ready, or the database is unavailable; retry")))]
 async fn bundle(
     State(automation): State<Automation>,
     member: Member,
     room: AnswerRoom,
     PathParams(id): PathParams<String>,
+    Params(BundleQuery { checkpoint }): Params<BundleQuery>,
     _: NoMembers,
 ) -> Result<Response, ApiError> {
     let viewer = member.any(Permission::Read)?;
     room.reserve(PAYLOAD_BYTES_MAX).await?;
     let story = Box::pin(Story::find(&automation, viewer, &id)).await?;
     let may_commit = member.any(Permission::Write).is_ok();
-    let text = Box::pin(crate::prove::prove(automation.journal().line(), story, may_commit)).await?;
+    let text =
+        Box::pin(crate::prove::prove(automation.journal().line(), story, may_commit, checkpoint)).await?;
     Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
 }

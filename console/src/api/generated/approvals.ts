@@ -1010,6 +1010,7 @@ export interface components {
     ApprovalProof: {
       anchors?: components["schemas"]["AnchoredCommitment"][];
       approval_id: string;
+      checkpoint?: Record<string, unknown> | null;
       commitments: components["schemas"]["ProvenCommitment"][];
       events: components["schemas"]["ProvenApprovalEvent"][];
       format: string;
@@ -2418,7 +2419,9 @@ export interface operations {
   };
   commit_and_prove_approval: {
     parameters: {
-      query?: never;
+      query?: {
+        checkpoint?: string;
+      };
       path: {
         id: string;
       };

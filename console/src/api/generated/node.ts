@@ -592,6 +592,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/archive/organization-policy": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put: operations["set_organization_archive_policy"];
+    post?: never;
+    delete?: never;
+  };
   "/api/v1/archive/policy": {
     parameters: {
       query?: never;
@@ -908,6 +918,66 @@ export interface paths {
       path?: never;
     };
     get: operations["explain_transaction"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/checkpoints/checkpoint": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_checkpoint"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/checkpoints/recover": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["recover_checkpoint_log"];
+    delete?: never;
+  };
+  "/api/v1/checkpoints/rotate-key": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["rotate_checkpoint_key"];
+    delete?: never;
+  };
+  "/api/v1/checkpoints/statements": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_checkpoint_statements"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/checkpoints/status": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_checkpoint_status"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/checkpoints/tile/{path}": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["get_checkpoint_tile"];
     put?: never;
     post?: never;
     delete?: never;
@@ -1581,6 +1651,7 @@ export interface paths {
     put?: never;
     post: operations["receive_inbound_event"];
     delete?: never;
+    options: operations["validate_inbound_source"];
   };
   "/api/v1/indexer/rescans": {
     parameters: {
@@ -3225,6 +3296,7 @@ export interface components {
     ArchiveHealth: {
       archived_events: number;
       delay?: string | null;
+      growth?: string | null;
       problem?: string | null;
       streams: number;
     };
@@ -3652,6 +3724,33 @@ export interface components {
       changed: boolean;
       data: components["schemas"]["NamedAction"];
       quotas: components["schemas"]["QuotaDemand"][];
+    };
+    CheckpointKeyRotation: {
+      finish?: boolean;
+    };
+    CheckpointRecovery: {
+      required_size?: number | null;
+      size: number;
+    };
+    CheckpointRecoveryRequest: {
+      checkpoint?: string;
+      from?: number;
+      records?: Record<string, unknown>[];
+    };
+    CheckpointStatements: {
+      chain_length: number;
+      data: components["schemas"]["IndexedStatement"][];
+    };
+    CheckpointStatus: {
+      keys: string[];
+      lag_secs: number;
+      origin?: string | null;
+      problem?: string | null;
+      quorum: number;
+      size: number;
+      uncovered_streams: number;
+      witnessed_size?: number | null;
+      witnesses: components["schemas"]["WitnessStatus"][];
     };
     ClusterAddRequest: {
       address: string;
@@ -4090,8 +4189,8 @@ export interface components {
     Data_DryRunResult: {
       data: components["schemas"]["DryRunResult"];
     };
-    Data_InboundReceipt: {
-      data: components["schemas"]["InboundReceipt"];
+    Data_InboundReceipts: {
+      data: components["schemas"]["InboundReceipts"];
     };
     Data_InboundSource: {
       data: components["schemas"]["InboundSource"];
@@ -4500,6 +4599,7 @@ export interface components {
       is_duplicate: boolean;
       sequence_number: number;
     };
+    InboundReceipts: components["schemas"]["InboundReceipt"] | components["schemas"]["InboundReceipt"][];
     InboundSource: {
       agent_id: string;
       format: string;
@@ -4510,10 +4610,15 @@ export interface components {
     };
     InboundSourceRequest: {
       format: string;
+      keep_previous_secs?: number;
       secret: string;
       store_id?: string | null;
     };
     IndexedChain: components["schemas"]["ChainStatus"] | components["schemas"]["ChainElsewhere"];
+    IndexedStatement: {
+      index: number;
+      statement: Record<string, unknown>;
+    };
     IndexerState: {
       chains: components["schemas"]["IndexedChain"][];
       runs_here: boolean;
@@ -4681,6 +4786,7 @@ export interface components {
       event_id?: string | null;
       from?: number | null;
       reason: string;
+      whole?: boolean;
     };
     NewLegalHold: {
       entity_id?: string | null;
@@ -4768,6 +4874,14 @@ export interface components {
       balance: number;
       daily_spend_max: number;
       spent_today: number;
+    };
+    OrganizationArchiveStatus: {
+      held_events: number;
+      keep_bytes?: number | null;
+      keep_secs?: number | null;
+      ready_bytes: number;
+      ready_events: number;
+      streams: number;
     };
     OrganizationQueue: {
       organization_id: string;
@@ -4910,6 +5024,7 @@ export interface components {
       tenant_id: string;
     };
     ProofBundle: {
+      checkpoint?: Record<string, unknown> | null;
       events: Record<string, unknown>[];
       format: string;
       manifest: Record<string, unknown>;
@@ -5590,6 +5705,13 @@ export interface components {
     WebhookEndpoint: components["schemas"]["EndpointView"] & {
       organization_id: string;
       signing_secret?: string | null;
+    };
+    WitnessStatus: {
+      cosigned_at?: string | null;
+      key: string;
+      name: string;
+      problem?: string | null;
+      size?: number | null;
     };
     WriteCheck: {
       quotas: components["schemas"]["QuotaDemand"][];
@@ -6935,6 +7057,26 @@ export interface operations {
       };
     };
   };
+  set_organization_archive_policy: {
+    parameters: {
+      query: {
+        tenant_id: string;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["ArchivePolicyRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["OrganizationArchiveStatus"];
+        };
+      };
+    };
+  };
   set_archive_policy: {
     parameters: {
       query: {
@@ -7562,6 +7704,104 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["TransactionLife"];
+        };
+      };
+    };
+  };
+  get_checkpoint: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "text/plain": string;
+        };
+      };
+    };
+  };
+  recover_checkpoint_log: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["CheckpointRecoveryRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CheckpointRecovery"];
+        };
+      };
+    };
+  };
+  rotate_checkpoint_key: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["CheckpointKeyRotation"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CheckpointStatus"];
+        };
+      };
+    };
+  };
+  list_checkpoint_statements: {
+    parameters: {
+      query?: {
+        tenant_id?: string;
+        store_id?: string;
+        from?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CheckpointStatements"];
+        };
+      };
+    };
+  };
+  get_checkpoint_status: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["CheckpointStatus"];
+        };
+      };
+    };
+  };
+  get_checkpoint_tile: {
+    parameters: {
+      query?: never;
+      path: {
+        path: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/octet-stream": string;
         };
       };
     };
@@ -9004,8 +9244,26 @@ export interface operations {
     responses: {
       200: {
         content: {
-          "application/json": components["schemas"]["Data_InboundReceipt"];
+          "application/json": components["schemas"]["Data_InboundReceipts"];
         };
+      };
+    };
+  };
+  validate_inbound_source: {
+    parameters: {
+      query?: never;
+      header: {
+        "WebHook-Request-Origin": string;
+      };
+      path: {
+        organization_id: string;
+        name: string;
+      };
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content?: never;
       };
     };
   };
@@ -9465,7 +9723,9 @@ export interface operations {
   };
   prove_story: {
     parameters: {
-      query?: never;
+      query?: {
+        checkpoint?: string;
+      };
       path: {
         id: string;
       };
@@ -10364,6 +10624,7 @@ export interface operations {
         store_id: string;
         from?: number;
         to?: number;
+        checkpoint?: string;
       };
       path?: never;
     };

@@ -2,11 +2,13 @@
 //!
 //! An event that no commitment covers yet can't be proven: then the stream is committed first, if the caller wants that.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_causation::restores;
-use bowline_line::{CommitError, CommitRange, ProofAnswer, ProveError, event_json};
+use bowline_line::{
+    CheckpointError, CheckpointKind, CommitError, CommitRange, ProofAnswer, ProveError, event_json,
+};
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
 use bowline_types::{Code, StreamId};
 use bowline_verify::approval::FORMAT_PREFIX;
@@ -73,7 +75,35 @@ impl Desk {
             anchors,
             restores,
             sequencer_keys: keys.collect(),
+            checkpoint: None,
         })
+    }
+
+    /// Adds a checkpoint that includes the proof's commitments.
+    pub(crate) async fn with_checkpoint(
+        &self,
+        proof: Proof,
+        kind: Option<CheckpointKind>,
+    ) -> Result<Proof, Refusal> {
+        let Some(kind) = kind else { return Ok(proof) };
+        let batches: BTreeSet<_> = proof.events.iter().map(|event| event.batch_id).collect();
+        match self
+            .line()
+            .checkpoints
+            .prove(&Vec::from_iter(batches), kind)
+            .await
+            .map_err(CheckpointError::into_response)
+        {
+            Ok(checkpoint) => {
+                Ok(Proof { format: format!("{FORMAT_PREFIX}3"), checkpoint: Some(checkpoint), ..proof })
+            }
+            Err(Ok((code, message))) => Err(Refusal::new(
+                if code == Code::SubsystemDisabled { 501 } else { 503 },
+                code.as_str(),
+                message,
+            )),
+            Err(Err(error)) => Err(error.into()),
+        }
     }
 
     /// The event of a number in the trail, with its way to a commitment, if it is of an approval that the caller may read.

@@ -37,12 +37,13 @@ const LIST_BYTES: usize = 256 << 10;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(proof, commit_and_prove).into())
+        .routes(routes!(proof).into())
         .routes(routes!(of_hash).into())
         .routes(routes!(file).into())
         .routes(routes!(check).into())
         .routes(routes!(check_documents).into())
         .layer(Extension(WithoutQuery))
+        .routes(routes!(commit_and_prove).into())
         .routes(routes!(list).into())
 }
 
@@ -206,21 +207,37 @@ async fn file(
     Ok((headers, text))
 }
 
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ProofQuery {
+    /// `signed` or `witnessed`: add a checkpoint that includes the proof's commitments.
+    #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
+    checkpoint: Option<bowline_line::CheckpointKind>,
+}
+
 /// Commit any uncommitted events and return the proof.
 #[utoipa::path(post, path = "/instance/{id}", operation_id = "commit_and_prove_approval", tag = "proofs",
     request_body = ref("#/components/schemas/NoMembers"),
-    params(("id" = Uuid, Path, description = "The approval")), responses(
+    params(("id" = Uuid, Path, description = "The approval"), ProofQuery), responses(
     (status = 200, description = "The proof", body = Done<Proof>),
-    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it")))]
+    (status = 404, description = "`NOT_FOUND`: it does not exist, or the caller cannot read it"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the node has no checkpoint log, or no witnesses"),
+    (status = 503, description = "The checkpoint is not ready, or the database is unavailable; retry")))]
 async fn commit_and_prove(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
     room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
+    Params(ProofQuery { checkpoint }): Params<ProofQuery>,
     _: NoMembers,
 ) -> Answer<Proof> {
-    prove((&desk, &caller), &access, &room, id, true).await
+    let turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(HISTORY_BYTES).await?;
+    let proof = desk.prove(&caller, id, true).await?;
+    drop(turn);
+    Ok(done(desk.with_checkpoint(proof, checkpoint).await?))
 }
 
 /// The result of verifying a proof.

@@ -10,8 +10,9 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerSource, ApiError, Params, Piece, Reader};
 use bowline_line::export::Export;
-use bowline_store::{Engine, Permission, StoreError, archive};
-use bowline_types::{Code, StoreId, StreamId, TenantId};
+use bowline_line::{CheckpointError, CheckpointKind};
+use bowline_store::{ChainQuery, Engine, Permission, StoreError, archive};
+use bowline_types::{BatchId, Code, StoreId, StreamId, TenantId};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -34,6 +35,10 @@ pub(super) struct ExportQuery {
     from: Option<u64>,
     /// The last sequence number; the head if absent.
     to: Option<u64>,
+    /// `signed` or `witnessed`: add a checkpoint, which makes the export version 4. The range must then consist of whole
+    /// commitments, and ends with the last committed event by default.
+    #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
+    checkpoint: Option<CheckpointKind>,
 }
 
 /// Export a stream or a range of it, with the keys, receipts and commitments that `bowline verify export`
@@ -41,7 +46,9 @@ pub(super) struct ExportQuery {
 #[utoipa::path(get, path = "/api/v1/ves/export", operation_id = "export_stream", tag = "prove", params(ExportQuery), responses(
     (status = 200, description = "The export, one JSON object per line", content_type = "application/x-ndjson", body = String),
     (status = 400, description = "The range is incomplete"),
-    (status = 503, description = "`ARCHIVE_UNAVAILABLE`, or the database is unavailable")))]
+    (status = 404, description = "`NOT_COMMITTED`: a checkpoint was requested for events that no commitment covers"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the node has no checkpoint log, or no witnesses"),
+    (status = 503, description = "`ARCHIVE_UNAVAILABLE`, the database is unavailable, or the checkpoint is not ready")))]
 pub(super) async fn export(
     State(api): State<Api>,
     reader: Reader,
@@ -49,8 +56,11 @@ pub(super) async fn export(
 ) -> Result<Response, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
     reader.principal.require_stream(Permission::Read, stream)?;
-    let head = api.line.reader.head(stream).await?.map_or(0, |head| head.head);
-    let (start, end) = (query.from.unwrap_or(1), query.to.unwrap_or(head));
+    let (head, committed) =
+        api.line.reader.head(stream).await?.map_or((0, 0), |head| (head.head, head.committed));
+    let start = query.from.unwrap_or(1);
+    let end =
+        query.to.unwrap_or(if query.checkpoint.is_some() && committed >= start { committed } else { head });
     if start == 0 || end > head || start > end + 1 {
         // Without an end of its own a range ends with the stream.
         let wanted = if start > head { start } else { end };
@@ -61,8 +71,46 @@ pub(super) async fn export(
     let name = format!("attachment; filename=\"{}-{start}-{end}.bowline.ndjson\"", stream.store_id);
     let headers =
         [(header::CONTENT_TYPE, "application/x-ndjson".to_owned()), (header::CONTENT_DISPOSITION, name)];
-    let export = Box::pin(Export::begin(api.line.clone(), stream, start..=end, head)).await?;
+    let mut checkpoint = None;
+    if let Some(kind) = query.checkpoint {
+        let unavailable = |error: CheckpointError| ApiError::told(error.into_response());
+        let log = api.line.checkpoints.log().map_err(unavailable)?;
+        let last = Box::pin(last_commitment(&api, stream, start, end)).await?;
+        let evidence = log.covering(&[last], kind).await.map_err(unavailable)?;
+        checkpoint = Some((log, evidence));
+    }
+    let export =
+        Box::pin(Export::begin_with(api.line.clone(), stream, start..=end, head, checkpoint)).await?;
     Ok((headers, reader.answer(ExportBody(Box::new(export))).await?).into_response())
+}
+
+/// The last commitment that an export of the range can contain. The log has all earlier ones before it.
+async fn last_commitment(api: &Api, stream: StreamId, start: u64, end: u64) -> Result<BatchId, ApiError> {
+    let (store, uncommitted) = (&api.line.store, |number: u64| {
+        let message = format!(
+            "no commitment covers event {number}, so no checkpoint does; run `bowline commitments create`"
+        );
+        ApiError::new(Code::NotCommitted, message)
+    });
+    let first = store.commitment_covering(stream, start).await?.ok_or_else(|| uncommitted(start))?.commitment;
+    let last = store.commitment_covering(stream, end).await?.ok_or_else(|| uncommitted(end))?;
+    let (from, to) = (first.sequence_start, last.commitment.sequence_end);
+    if (from, to) != (start, end) {
+        let field = if from == start { "to" } else { "from" };
+        return Err(ApiError::field(
+            field,
+            format!("a checkpoint covers whole commitments; export events {from} to {to}"),
+        ));
+    }
+    let (mut last, mut corrections) =
+        (last, ChainQuery { stream, after: 0, corrections_only: true, limit: 1 });
+    loop {
+        corrections.after = last.chain.position;
+        let Some(correction) = store.chain(corrections).await?.pop() else {
+            return Ok(last.commitment.batch_id);
+        };
+        last = correction;
+    }
 }
 
 /// The first page may come from a cache, so reading it does not show that the archive can serve the rest.

@@ -94,6 +94,8 @@ pub struct Config {
     pub archive: bowline_archive::Config,
     /// Erasure of payloads.
     pub erasure: bowline_erasure::Config,
+    /// The log of commitments that witnesses cosign.
+    pub checkpoints: bowline_checkpoints::Config,
     /// Backups of the store.
     pub backup: BackupConfig,
     /// Maximum seconds to wait for in-flight requests at shutdown.
@@ -135,6 +137,7 @@ impl Default for Config {
             log: LogConfig::default(),
             archive: bowline_archive::Config::default(),
             erasure: bowline_erasure::Config::default(),
+            checkpoints: bowline_checkpoints::Config::default(),
             backup: BackupConfig::default(),
             drain_secs_max: 25,
         }

@@ -23,6 +23,9 @@ use uuid::Uuid;
 pub(crate) use self::replaced::read_replaced_store;
 pub(crate) use self::watch::ContinuityWatch;
 
+/// The folder in the data folder that restores never replace.
+pub(crate) const FOLDER: &str = "continuity";
+
 /// The kind of the ledger's entry with [`Memory`].
 const MEMORY: &str = "memory";
 /// The kind of the inbox entry that a restore leaves.

@@ -1,4 +1,4 @@
-//! What a restore takes from the store that it replaces: its heads, its restrictions and its epochs.
+//! What a restore takes from the store that it replaces: its heads, its restrictions, its epochs and its checkpoint log.
 //!
 //! That store is often damaged, so whatever can be read is kept, and the rest is reported.
 
@@ -25,7 +25,7 @@ pub(crate) async fn read_replaced_store(
 
 async fn copy(store: &dyn Diagnostics, ledger: &Ledger) -> Result<(), StoreError> {
     let (applied, mut result) = (store.applied_migrations().await?, Ok(()));
-    for table in tables().chain([marks::HEADS, epochs::HISTORY]) {
+    for table in tables().chain([marks::HEADS, epochs::HISTORY, bowline_checkpoints::REPLACED_ENTRIES]) {
         if applied.contains(&table.since) {
             result = result.and(ledger.copy(store, table).await);
         }

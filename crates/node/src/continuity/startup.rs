@@ -39,7 +39,7 @@ impl Continuity {
         store: Arc<dyn LineStore>,
         clock: Arc<dyn Clock>,
     ) -> Result<Starting, Error> {
-        let (ledger, memory) = open_ledger(&data.join("continuity")).await?;
+        let (ledger, memory) = open_ledger(&data.join(super::FOLDER)).await?;
         let (engine, continuity) = (store.engine(), Self { store, clock, ledger, memory });
         let (mut status, server) = continuity.wait_until_loaded().await?;
         let has_work = !server.is_standby && !continuity.is_unchanged(&status, &server).await?;

@@ -18,7 +18,7 @@ pub struct Release {
 
 const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
 const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
-const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 90 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 91 };
 
 impl Release {
     /// This build.
@@ -106,6 +106,8 @@ impl Feature {
     pub const APPROVAL_ERASURE: Self = Self { name: "approval_erasure", since: Release::CURRENT };
     /// An inbound source that also accepts its previous secret.
     pub const INBOUND_ROTATION: Self = Self { name: "inbound_rotation", since: Release::CURRENT };
+    /// The checkpoint log, which a restore by version 0.3.0 would rewind.
+    pub const CHECKPOINT_LOG: Self = Self { name: "checkpoint_log", since: Release::CURRENT };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

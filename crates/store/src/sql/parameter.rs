@@ -32,6 +32,8 @@ pub enum Parameter {
     Uuids(Option<Vec<Uuid>>),
     /// `text[]`. SQLite reads it with `SELECT value FROM json_each($1)`.
     Texts(Option<Vec<String>>),
+    /// `bigint[]`. SQLite reads it like `Texts`.
+    Integers(Option<Vec<i64>>),
 }
 
 /// A value that can be bound.
@@ -69,6 +71,7 @@ parameters! {
     Timestamp => Time(Into::into);
     Vec<Uuid>, &[Uuid] => Uuids(Into::into);
     Vec<String>, &[String] => Texts(Into::into);
+    Vec<i64>, &[i64] => Integers(Into::into);
 }
 
 /// Gives a closure the type of its argument.
@@ -99,6 +102,9 @@ impl Parameter {
                 ids.map(|ids| json(ids.iter().map(|id| id.simple().to_string()).collect())).into()
             }
             Self::Texts(texts) => texts.map(json).into(),
+            Self::Integers(numbers) => {
+                numbers.map(|numbers| serde_json::Value::from(numbers).to_string()).into()
+            }
         }
     }
 
@@ -113,6 +119,7 @@ impl Parameter {
             Self::Time(time) => query.bind(time.map(Timestamp::to_chrono)),
             Self::Uuids(ids) => query.bind(ids),
             Self::Texts(texts) => query.bind(texts),
+            Self::Integers(numbers) => query.bind(numbers),
         }
     }
 }

@@ -1,0 +1,252 @@
+//! Appends new commitments to the log and signs its checkpoints, on the node that holds the lease.
+//!
+//! Entries are in the database and in the node's copy before their checkpoint is published. After a loss, the log states the
+//! restore and what it removed before any later commitment.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_line::authorship::is_node_store;
+use bowline_line::{CommitError, CommitRange};
+use bowline_projection::Term;
+use bowline_store::continuity::Epoch;
+use bowline_store::continuity::epochs::{self, Stage};
+use bowline_store::features::{self, Feature};
+use bowline_store::{CommitmentOrigin, Lease, StoreError};
+use bowline_tlog::{Query, SignedCheckpoint, Statement};
+use bowline_types::StreamId;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::log::Log;
+use crate::tables::{Batch, Cursor, LogRow, State};
+use crate::witnesses::{Collector, WitnessClient};
+
+/// The entries of one transaction, and of one stream in one pass.
+const BATCH_ENTRIES: usize = 256;
+
+/// After a loss, other nodes get this long to start and to supply the entries that only they have.
+const GATHERING: Duration = Duration::from_secs(10);
+
+/// The search for new commitments reads every stream, so an idle log spends at most this fraction of the time on it.
+const IDLE_SHARE: u32 = 50;
+
+pub(crate) struct Appender<'l> {
+    log: &'l Log,
+    client: &'l WitnessClient,
+    gathered_at: Instant,
+}
+
+impl<'l> Appender<'l> {
+    pub(crate) fn new(log: &'l Log, client: &'l WitnessClient, is_shared: bool) -> Self {
+        Self { log, client, gathered_at: Instant::now() + if is_shared { GATHERING } else { Duration::ZERO } }
+    }
+
+    async fn keep_appending(&self) {
+        loop {
+            let started = Instant::now();
+            let result = Box::pin(self.pass()).await;
+            let has_more = matches!(result, Ok(true));
+            if let Err(error) = Box::pin(self.report(result.err())).await {
+                tracing::debug!(component = "checkpoints", %error, "Cannot save the log's state");
+            }
+            if !has_more {
+                let rest = (started.elapsed() * IDLE_SHARE).min(Duration::from_secs(10));
+                timeout(self.log.interval().max(rest), self.log.wake.notified()).await.ok();
+            }
+        }
+    }
+
+    /// Returns whether commitments are left over.
+    async fn pass(&self) -> Result<bool, StoreError> {
+        let (log, mut row) = (self.log, Box::pin(self.log.synchronize()).await?);
+        let loss = epochs::status(log.line.store.as_ref()).await?.last_loss().cloned();
+        if !row.state.is_whole() || loss.as_ref().is_some_and(|loss| loss.stage != Stage::Recorded) {
+            return Ok(false);
+        }
+        if row.version == 0 {
+            features::require(&log.tables.engine, Feature::CHECKPOINT_LOG).await?;
+            log.add_key(&mut row, State { epoch: loss.as_ref().map(|loss| loss.id), ..State::default() })
+                .await?;
+        }
+        if let Some(loss) = loss.filter(|loss| Some(loss.id) != row.state.epoch) {
+            if Instant::now() < self.gathered_at {
+                return Ok(false);
+            }
+            Box::pin(self.append_restore(&mut row, loss)).await?;
+        }
+        Box::pin(self.append_rewinds(&mut row)).await?;
+        let appended = Box::pin(self.append_commitments(&mut row)).await;
+        Box::pin(self.publish(&mut row)).await.and(appended)
+    }
+
+    async fn append_restore(&self, row: &mut LogRow, loss: Epoch) -> Result<(), StoreError> {
+        let sizes = self.client.sizes(self.log, row.state.signed.as_ref()).await;
+        let size = row.state.size;
+        if let Some((witness, ahead)) =
+            sizes.iter().find_map(|(name, known)| Some((name, known.filter(|known| *known > size)?)))
+        {
+            return Err(StoreError::Internal(format!(
+                "the witness {witness} has cosigned {ahead} entries, but only {size} were recovered"
+            )));
+        }
+        if loss.sources.is_empty() && (sizes.is_empty() || sizes.iter().any(|(_, known)| known.is_none())) {
+            let problem =
+                "nothing shows how long the log was before the restore; every witness must confirm its size";
+            return Err(StoreError::Internal(problem.to_owned()));
+        }
+        let mut batch = Batch::default();
+        batch.push(Statement::Restore {
+            epoch: loss.id,
+            cause: loss.cause.as_str().to_owned(),
+            at: loss.at,
+        })?;
+        self.log.tables.append(row, State { epoch: Some(loss.id), ..row.state.clone() }, batch).await
+    }
+
+    async fn append_rewinds(&self, row: &mut LogRow) -> Result<(), StoreError> {
+        loop {
+            let mut batch = Batch::default();
+            for (stream, chain_position) in self.log.tables.rewound(BATCH_ENTRIES).await? {
+                let StreamId { tenant_id, store_id } = stream;
+                batch.push(Statement::Rewind {
+                    tenant_id,
+                    store_id,
+                    chain_position,
+                    epoch: row.state.epoch,
+                })?;
+                batch.cursors.insert(stream, Cursor { agreed: chain_position, logged: chain_position });
+            }
+            if batch.records.is_empty() {
+                return Ok(());
+            }
+            self.log.tables.append(row, row.state.clone(), batch).await?;
+        }
+    }
+
+    /// Gives each stream one turn, so that neither a backlog nor a damaged commitment holds up other streams.
+    async fn append_commitments(&self, row: &mut LogRow) -> Result<bool, StoreError> {
+        let (tables, mut after, mut has_more, mut damage) = (&self.log.tables, None, false, Ok(()));
+        loop {
+            let (streams, mut batch) = (tables.behind(after, BATCH_ENTRIES).await?, Batch::default());
+            for (stream, position) in &streams {
+                match self.read_chain(*stream, *position, &mut batch).await {
+                    Ok(count) => has_more |= count == BATCH_ENTRIES,
+                    Err(error) => damage = Err(error),
+                }
+                if batch.records.len() >= BATCH_ENTRIES {
+                    tables.append(row, row.state.clone(), std::mem::take(&mut batch)).await?;
+                }
+            }
+            if !batch.records.is_empty() {
+                tables.append(row, row.state.clone(), batch).await?;
+            }
+            after = streams.last().map(|(stream, _)| *stream);
+            if streams.len() < BATCH_ENTRIES {
+                return damage.map(|()| has_more);
+            }
+        }
+    }
+
+    async fn read_chain(&self, stream: StreamId, after: u64, batch: &mut Batch) -> Result<usize, StoreError> {
+        let records = self.log.chain(stream, after, BATCH_ENTRIES).await?;
+        let count = records.len();
+        for record in records {
+            let position = record.chain.position;
+            batch.push(Statement::of(position, record.commitment))?;
+            batch.cursors.insert(stream, Cursor { agreed: position, logged: position });
+        }
+        Ok(count)
+    }
+
+    async fn publish(&self, row: &mut LogRow) -> Result<(), StoreError> {
+        let (log, signers) = (self.log, self.log.signers().await?);
+        if signers.is_empty() {
+            return Err(StoreError::damaged("the checkpoint log has no key"));
+        }
+        let head = log.tables.head(row.state.size).await?;
+        let checkpoint = SignedCheckpoint::sign(&log.origin, head, &signers).map_err(StoreError::damaged)?;
+        if row.state.signed.as_ref() == Some(&checkpoint) {
+            return Ok(());
+        }
+        let mut copy = log.local_copy().await?;
+        for old in row.state.signed.iter().map(SignedCheckpoint::head).chain([copy.head]) {
+            let proof = log.tables.evaluate(Query::Consistency { old: old.size, size: head.size }).await?;
+            if !head.extends(&old, &proof) {
+                return Err(StoreError::damaged(
+                    "the stored hashes of the checkpoint log contradict its last checkpoint",
+                ));
+            }
+        }
+        copy.extend(&log.tables, head).await?;
+        log.tables.save(row, State { signed: Some(checkpoint), ..row.state.clone() }).await?;
+        log.signed.notify_one();
+        Ok(())
+    }
+
+    /// Keeps a lasting problem for the doctor of every node. The store itself reports outages.
+    async fn report(&self, error: Option<StoreError>) -> Result<(), StoreError> {
+        let problem = match error {
+            Some(StoreError::Internal(problem)) => Some(problem),
+            Some(error @ (StoreError::UpgradeIncomplete(_) | StoreError::Full(_))) => Some(error.to_string()),
+            Some(error) if error.retryable() => return Err(error),
+            other => other.map(|error| error.to_string()),
+        };
+        let mut row = self.log.tables.read().await?;
+        if problem == row.state.problem {
+            return Ok(());
+        }
+        if let Some(problem) = &problem {
+            tracing::error!(
+                component = "checkpoints",
+                problem,
+                "The checkpoint log cannot continue; see `bowline checkpoints status`"
+            );
+        }
+        // The log's first row comes with its key.
+        if row.version == 0 {
+            return Ok(());
+        }
+        let state = State { problem, ..row.state.clone() };
+        self.log.tables.save(&mut row, state).await
+    }
+
+    /// No client commits the node's own streams. Clients' streams are left alone, since they may choose their ranges.
+    async fn keep_committing(&self) {
+        let line = &self.log.line;
+        if self.log.config.commit_secs == 0 {
+            return;
+        }
+        loop {
+            sleep(Duration::from_secs(self.log.config.commit_secs)).await;
+            let Ok(heads) = line.store.streams().await else { continue };
+            for head in
+                heads.iter().filter(|head| head.head > head.committed && is_node_store(head.stream.store_id))
+            {
+                match line
+                    .commitments
+                    .commit(head.stream, CommitRange::default(), CommitmentOrigin::Automatic)
+                    .await
+                {
+                    Ok(_) | Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => {}
+                    Err(error) => {
+                        tracing::warn!(component = "checkpoints", stream = %head.stream, %error, "Cannot commit a stream; retrying")
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Term for Appender<'_> {
+    async fn lead(&mut self, _: &Lease) {
+        let collector = Collector::new(self.log, self.client);
+        tokio::join!(self.keep_appending(), self.keep_committing(), Box::pin(collector.run()));
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        if !error.is_known_absence() {
+            tracing::warn!(component = "checkpoints", %error, "Cannot take the lease of the checkpoint log; retrying");
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Carries the log's keys and its last signed tree over a restore, and the replaced store's entries into the node's copy.
+//!
+//! Nodes copy only the two small tables continuously. The entries have their own copy, which grows by appending.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_part::CarryOver;
+use bowline_store::StoreError;
+use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_tlog::{TILE_WIDTH, TreeHead};
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+use crate::keys::{KEY_CHANGES, StoredKey};
+use crate::log::Log;
+use crate::tables::{HEAD_CHANGES, Record, Tables};
+
+/// The migration that creates the tables.
+const SINCE: i64 = 91;
+
+const KEYS: CarriedTable = CarriedTable {
+    kind: "checkpoint_key",
+    since: SINCE,
+    changes: KEY_CHANGES,
+    sqlite: "SELECT json_array(hex(log_id), hex(public_key), hex(sealed_key), generation, json(iif(is_retired, 'true', 'false'))) FROM checkpoint_keys",
+    postgres: "SELECT json_build_array(log_id, encode(public_key, 'hex'), encode(sealed_key, 'hex'), generation, is_retired)::text FROM checkpoint_keys",
+    entry: |row| {
+        let key: StoredKey = serde_json::from_str(row)?;
+        Ok(Entry::new(
+            format!("{}/{}", key.log_id, hex::encode(key.public_key)),
+            1 + i64::from(key.is_retired),
+            key,
+        ))
+    },
+};
+
+const HEADS: CarriedTable = CarriedTable {
+    kind: "checkpoint_head",
+    since: SINCE,
+    changes: HEAD_CHANGES,
+    sqlite: "SELECT json_array(hex(log_id), json(head)) FROM checkpoint_logs WHERE head IS NOT NULL",
+    postgres: "SELECT json_build_array(log_id, head::json)::text FROM checkpoint_logs WHERE head IS NOT NULL",
+    entry: |row| {
+        let (log_id, head): (Uuid, TreeHead) = serde_json::from_str(row)?;
+        Ok(Entry::new(log_id, 1 + head.size.cast_signed(), (log_id, head)))
+    },
+};
+
+/// What a restore reads from the store that it replaces, in addition to the carried tables.
+pub const REPLACED_ENTRIES: CarriedTable = CarriedTable {
+    kind: "checkpoint_entry",
+    since: SINCE,
+    changes: HEAD_CHANGES,
+    sqlite: "SELECT json_array(hex(log_id), entry_index, hex(entry), json(statement)) FROM checkpoint_entries",
+    postgres: "SELECT json_build_array(log_id, entry_index, encode(entry, 'hex'), statement::json)::text FROM checkpoint_entries",
+    entry: |row| {
+        let (log_id, index, entry, statement): (Uuid, u64, String, _) = serde_json::from_str(row)?;
+        let entry = hex::decode(entry).ok().and_then(|bytes| bowline_tlog::Entry::from_slice(&bytes));
+        let entry = entry.ok_or_else(|| {
+            <serde_json::Error as serde::de::Error>::custom("an entry does not have 64 bytes")
+        })?;
+        Ok(Entry::new(format!("{log_id}/{index:020}"), 1, (log_id, index, Record { entry, statement })))
+    },
+};
+
+pub(crate) const TABLES: &[CarriedTable] = &[KEYS, HEADS];
+
+#[derive(Debug)]
+pub(crate) struct LogCarrier {
+    log: Arc<Log>,
+    supply: Mutex<Option<Supply>>,
+}
+
+/// The entries that the database lacks, on their way into the node's copy.
+#[derive(Debug)]
+struct Supply {
+    /// The index of the first of `records`.
+    start: u64,
+    end: u64,
+    records: Vec<Record>,
+}
+
+impl LogCarrier {
+    pub(crate) fn new(log: Arc<Log>) -> Self {
+        Self { log, supply: Mutex::default() }
+    }
+
+    /// Entries arrive in order, and after the head.
+    async fn supply(&self, index: u64, record: Record) -> Result<(), StoreError> {
+        let mut slot = self.supply.lock().await;
+        if slot.is_none() {
+            let state = self.log.tables.read().await?.state;
+            *slot = Some(Supply {
+                start: state.size,
+                end: state.required.map_or(0, |head| head.size),
+                records: Vec::new(),
+            });
+        }
+        let is_next =
+            |supply: &&mut Supply| index < supply.end && index == supply.start + supply.records.len() as u64;
+        let Some(supply) = slot.as_mut().filter(is_next) else { return Ok(()) };
+        supply.records.push(record);
+        if index + 1 == supply.end || supply.records.len() as u64 == TILE_WIDTH {
+            let start = std::mem::replace(&mut supply.start, index + 1);
+            self.log.local_copy().await?.supply(start, std::mem::take(&mut supply.records)).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl CarryOver for LogCarrier {
+    fn tables(&self) -> &'static [CarriedTable] {
+        &[KEYS, HEADS, REPLACED_ENTRIES]
+    }
+
+    async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError> {
+        let engine = self.log.tables.engine.clone();
+        if kind == KEYS.kind {
+            entry.parse::<StoredKey>()?.upsert().write(&engine).await.map(drop)
+        } else if kind == HEADS.kind {
+            let (log_id, head) = entry.parse()?;
+            let tables = Tables { engine, log_id };
+            // Another node's appender may be at work.
+            loop {
+                let mut row = tables.read().await?;
+                let version = row.version;
+                let required = tables.require(&mut row, head).await;
+                if required.is_ok() || tables.read().await?.version == version {
+                    return required;
+                }
+            }
+        } else {
+            let (log_id, index, record): (Uuid, u64, Record) = entry.parse()?;
+            if log_id == self.log.tables.log_id { self.supply(index, record).await } else { Ok(()) }
+        }
+    }
+}

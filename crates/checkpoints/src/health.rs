@@ -1,0 +1,132 @@
+//! The log's status, its doctor check and its metrics.
+//!
+//! All three come from the database, so every node reports the same, whichever one signs.
+
+use bowline_line::authorship::is_node_store;
+use bowline_runtime::{Check, Fact, Finding};
+use bowline_store::StoreError;
+use bowline_types::public_tenant;
+use metrics::{Unit, describe_gauge, gauge};
+
+use crate::log::Log;
+use crate::responses::{CheckpointStatus, WitnessStatus};
+use crate::tables::{LogRow, State};
+
+const ENTRIES: &str = "bowline_checkpoint_log_entries";
+const STOPPED: &str = "bowline_checkpoint_log_stopped";
+const FAILING: &str = "bowline_checkpoint_witnesses_failing";
+
+const LAG_SECS_MAX: u64 = 300;
+
+pub(crate) const CHECKS: &[Check<Fact<CheckpointStatus>>] =
+    &[Check { name: "checkpoints", about: "the checkpoint log grows, and its witnesses cosign", judge }];
+
+pub(crate) fn declare_metrics() {
+    for (name, help) in [
+        (ENTRIES, "Entries in the checkpoint log"),
+        (STOPPED, "1 while the checkpoint log cannot sign new checkpoints"),
+        (FAILING, "Witnesses whose last request failed or timed out"),
+    ] {
+        describe_gauge!(name, Unit::Count, help);
+        gauge!(name).set(0.0);
+    }
+}
+
+impl Log {
+    pub(crate) fn set_metrics(&self, row: &LogRow) {
+        gauge!(ENTRIES).set(row.state.size as f64);
+        gauge!(STOPPED).set(f64::from(problem(&row.state).is_some()));
+        gauge!(FAILING)
+            .set(self.witnesses(row).iter().filter(|witness| witness.problem.is_some()).count() as f64);
+    }
+
+    pub(crate) async fn status(&self) -> Result<CheckpointStatus, StoreError> {
+        let (row, now) = (self.tables.read().await?, self.line.clock.now());
+        let waiting = match self.tables.behind(None, 1).await?.pop() {
+            Some((stream, position)) => self.chain(stream, position, 1).await?.pop(),
+            None => None,
+        };
+        let lag_micros = waiting.map_or(0, |record| now.micros() - record.commitment.committed_at.micros());
+        let mut uncovered = self.line.store.streams().await?;
+        uncovered.retain(|head| {
+            head.head > head.committed
+                && !is_node_store(head.stream.store_id)
+                && head.stream.tenant_id != public_tenant()
+        });
+        Ok(CheckpointStatus {
+            origin: Some(self.origin.clone()),
+            keys: self.verifier_keys(false).await?.iter().map(ToString::to_string).collect(),
+            size: row.state.signed.as_ref().map_or(0, |signed| signed.head().size),
+            witnessed_size: self.witnessed(&row).map(|checkpoint| checkpoint.head().size),
+            quorum: self.config.quorum(),
+            witnesses: self.witnesses(&row),
+            problem: problem(&row.state),
+            lag_secs: u64::try_from(lag_micros / 1_000_000).unwrap_or(0),
+            uncovered_streams: uncovered.len() as u64,
+        })
+    }
+
+    fn witnesses(&self, row: &LogRow) -> Vec<WitnessStatus> {
+        let status = |witness: &crate::WitnessConfig| {
+            let (name, key) = (witness.key.name().to_owned(), witness.key.to_string());
+            let result = row.witnesses.get(&key).cloned().unwrap_or_default();
+            WitnessStatus {
+                name,
+                key,
+                size: result.size,
+                cosigned_at: result.cosigned_at,
+                problem: result.problem,
+            }
+        };
+        self.config.witnesses.iter().map(status).collect()
+    }
+}
+
+fn problem(state: &State) -> Option<String> {
+    match state.required {
+        _ if state.is_forked => {
+            Some("the database contradicts a checkpoint that was signed earlier".to_owned())
+        }
+        Some(required) => {
+            Some(format!("the database has {} of the {} entries that were signed", state.size, required.size))
+        }
+        None => state.problem.clone(),
+    }
+}
+
+fn judge(facts: &Fact<CheckpointStatus>) -> Finding {
+    let status = match facts {
+        Err(reason) => return Finding::skipped(reason),
+        Ok(CheckpointStatus { origin: None, .. }) => {
+            return Finding::nothing("checkpoints.origin is not set");
+        }
+        Ok(status) => status,
+    };
+    let failing = status
+        .witnesses
+        .iter()
+        .filter_map(|witness| Some(format!("{}: {}", witness.name, witness.problem.as_ref()?)));
+    let failing: Vec<_> = failing.collect();
+    let finding = if let Some(problem) = &status.problem {
+        let fix = "after a restore, start the other nodes or run `bowline checkpoints recover`; as a last resort, set a new checkpoints.origin";
+        Finding::fail(format!("the log has stopped: {problem}"), fix)
+    } else if status.lag_secs > LAG_SECS_MAX {
+        Finding::warn(
+            format!("a commitment from {} s ago is not in the log yet", status.lag_secs),
+            "check that a gateway has checkpoints.origin",
+        )
+    } else if !failing.is_empty() {
+        Finding::warn(
+            format!("witnesses do not cosign: {}", failing.join("; ")),
+            "contact their operators; events are not affected",
+        )
+    } else if status.uncovered_streams > 0 {
+        let count = status.uncovered_streams;
+        Finding::ok(format!(
+            "the log is current; streams with uncommitted events, which it does not cover: {count}"
+        ))
+    } else {
+        Finding::ok("the log is current")
+    };
+    finding.with("entries", status.size).with("uncovered_streams", status.uncovered_streams)
+}

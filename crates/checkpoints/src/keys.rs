@@ -1,0 +1,155 @@
+//! The log's signing keys, which all nodes share through the database.
+//!
+//! During a rotation every key that is not retired signs. A retired key stays, because earlier checkpoints name it.
+
+use bowline_runtime::RotatingKey;
+use bowline_store::sealed_columns::{SealedColumn, Statements};
+use bowline_store::sql::{Statement, sql};
+use bowline_store::{ChangeKind, StoreError};
+use bowline_tlog::{KeyKind, NoteKey, NoteSigner};
+use bowline_ves::{AgentPublicKey, SecretKey};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::log::Log;
+use crate::tables::{LogRow, State};
+
+pub(crate) const KEY_CHANGES: ChangeKind = ChangeKind::new("checkpoint_keys");
+
+/// One row of `checkpoint_keys`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredKey {
+    pub(crate) log_id: Uuid,
+    #[serde(with = "hex_text")]
+    pub(crate) public_key: [u8; 32],
+    #[serde(with = "hex_text")]
+    sealed_key: Vec<u8>,
+    generation: i64,
+    pub(crate) is_retired: bool,
+}
+
+impl StoredKey {
+    /// Inserts it, or retires it. Nothing brings a retired key back.
+    pub(crate) fn upsert(self) -> Statement {
+        let upsert = sql("INSERT INTO checkpoint_keys AS k VALUES ($1, $2, $3, $4, $5)
+             ON CONFLICT (log_id, public_key) DO UPDATE SET is_retired = k.is_retired OR $5");
+        upsert
+            .bind(self.log_id)
+            .bind(&self.public_key[..])
+            .bind(self.sealed_key)
+            .bind(self.generation)
+            .bind(self.is_retired)
+    }
+}
+
+impl Log {
+    /// All keys, oldest first.
+    pub(crate) async fn keys(&self) -> Result<Vec<StoredKey>, StoreError> {
+        let select = sql("SELECT * FROM checkpoint_keys WHERE log_id = $1 ORDER BY generation, public_key");
+        let rows = select.bind(self.tables.log_id).read(&self.tables.engine).await?;
+        let key = |row: &bowline_store::sql::Row| {
+            Ok(StoredKey {
+                log_id: self.tables.log_id,
+                public_key: row.get("public_key")?,
+                sealed_key: row.get("sealed_key")?,
+                generation: row.get("generation")?,
+                is_retired: row.get("is_retired")?,
+            })
+        };
+        rows.iter().map(key).collect()
+    }
+
+    /// The verifier keys, oldest first.
+    pub(crate) async fn verifier_keys(&self, with_retired: bool) -> Result<Vec<NoteKey>, StoreError> {
+        let named = |key: StoredKey| {
+            let public_key = AgentPublicKey::from_bytes(&key.public_key).map_err(StoreError::damaged)?;
+            NoteKey::new(&self.origin, KeyKind::Log, public_key).map_err(StoreError::damaged)
+        };
+        self.keys().await?.into_iter().filter(|key| with_retired || !key.is_retired).map(named).collect()
+    }
+
+    pub(crate) async fn signers(&self) -> Result<Vec<NoteSigner>, StoreError> {
+        let open = |key: StoredKey| {
+            let seed = self
+                .secrets_key
+                .open(&key.sealed_key, &key.public_key)
+                .ok()
+                .and_then(|seed| seed[..].try_into().ok());
+            let seed = seed.ok_or_else(|| {
+                StoreError::Internal("this node's secrets key does not decrypt the log's key".to_owned())
+            })?;
+            NoteSigner::new(&self.origin, KeyKind::Log, SecretKey::from_seed(seed))
+                .map_err(StoreError::damaged)
+        };
+        self.keys().await?.into_iter().filter(|key| !key.is_retired).map(open).collect()
+    }
+
+    /// Adds a key, and replaces the state.
+    pub(crate) async fn add_key(&self, row: &mut LogRow, state: State) -> Result<(), StoreError> {
+        let secret = SecretKey::random().map_err(|error| StoreError::Internal(error.to_string()))?;
+        let public_key = secret.public().to_bytes();
+        let sealed_key = self.secrets_key.seal(&secret.seed(), &public_key);
+        let key = StoredKey {
+            log_id: self.tables.log_id,
+            public_key,
+            sealed_key: sealed_key.map_err(|error| StoreError::Internal(error.to_string()))?,
+            generation: self.keys().await?.last().map_or(1, |last| last.generation + 1),
+            is_retired: false,
+        };
+        self.tables.save_with(row, state, vec![key.upsert()], Some(KEY_CHANGES)).await
+    }
+
+    /// Adds a second key unless there is one, or with `is_finishing` retires all but the newest.
+    pub(crate) async fn rotate(&self, is_finishing: bool) -> Result<(), StoreError> {
+        let (mut row, mut active) = (self.tables.read().await?, self.keys().await?);
+        active.retain(|key| !key.is_retired);
+        let state = row.state.clone();
+        if active.pop().is_none() {
+            return Err(StoreError::Unavailable("the checkpoint log has not started yet".to_owned()));
+        }
+        if is_finishing {
+            let retirements = active.into_iter().map(|key| StoredKey { is_retired: true, ..key }.upsert());
+            self.tables.save_with(&mut row, state, retirements.collect(), Some(KEY_CHANGES)).await?;
+        } else if active.is_empty() {
+            self.add_key(&mut row, state).await?;
+        }
+        self.tables.engine.continuity().until_copied().await;
+        self.wake.notify_one();
+        Ok(())
+    }
+}
+
+/// The keys, for a rotation of the secrets key.
+pub(crate) fn sealed_keys(key: RotatingKey) -> SealedColumn {
+    SealedColumn {
+        table: "checkpoint_keys",
+        sqlite: Statements {
+            page: "SELECT log_id, public_key, log_id, sealed_key FROM checkpoint_keys WHERE (log_id, public_key) > (?1, ?2) ORDER BY 1, 2 LIMIT 200",
+            replace: "UPDATE checkpoint_keys SET sealed_key = ?4 WHERE log_id = ?1 AND public_key = ?2 AND sealed_key = ?3",
+        },
+        postgres: Statements {
+            page: "SELECT log_id, public_key, log_id, sealed_key FROM checkpoint_keys WHERE (log_id, public_key) > ($1, $2) ORDER BY 1, 2 LIMIT 200",
+            replace: "UPDATE checkpoint_keys SET sealed_key = $4 WHERE log_id = $1 AND public_key = $2 AND sealed_key = $3",
+        },
+        key,
+        reseal: |key, row| key.reseal(&row.value, &row.name),
+    }
+}
+
+mod hex_text {
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        bytes: impl AsRef<[u8]>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&hex::encode(bytes))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>, T: hex::FromHex<Error = hex::FromHexError>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        T::from_hex(String::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}

@@ -1,0 +1,29 @@
+//! The checkpoint log: one append-only Merkle tree of all commitments, whose checkpoints independent witnesses cosign.
+//!
+//! One node at a time appends and signs (`appender`) and collects cosignatures (`witnesses`); appends of events never wait for
+//! either. The log never rewinds: every node keeps a copy outside the database, from which it recovers after a loss (`recovery`).
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
+mod appender;
+mod carry;
+mod config;
+mod health;
+mod keys;
+mod local_copy;
+mod log;
+mod part;
+mod recovery;
+pub mod responses;
+mod routes;
+mod tables;
+mod witnesses;
+
+pub use carry::REPLACED_ENTRIES;
+pub use config::{Config, WitnessConfig};
+pub use part::CheckpointsPart;
+
+/// A read-only API key that is limited to this store can monitor all streams of its tenant, and read none of their events.
+pub const MONITOR_STORE: bowline_types::StoreId = bowline_types::StoreId::from_bytes(*b"checkpoint-watch");

@@ -1,0 +1,88 @@
+//! A node's copy of the log in its data folder, which outlives the database.
+//!
+//! It has all records up to its head. Records beyond that were supplied for a recovery, and are not trusted until their root matches.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use bowline_store::StoreError;
+use bowline_store::continuity::{Entry, Ledger};
+use bowline_tlog::{TILE_WIDTH, TreeHead};
+use tokio::sync::{MappedMutexGuard, MutexGuard};
+
+use crate::log::Log;
+use crate::tables::{Record, Tables};
+
+const RECORD: &str = "record";
+const HEAD: &str = "head";
+
+#[derive(Debug)]
+pub(crate) struct LocalCopy {
+    ledger: Ledger,
+    pub(crate) head: TreeHead,
+}
+
+impl Log {
+    pub(crate) async fn local_copy(&self) -> Result<MappedMutexGuard<'_, LocalCopy>, StoreError> {
+        let mut slot = self.copy.lock().await;
+        let copy = match slot.take() {
+            Some(copy) => copy,
+            None => LocalCopy::open(self.copy_file.clone()).await.map_err(|error| {
+                StoreError::Internal(format!(
+                    "cannot open {}: {error}; move it away to make a new copy",
+                    self.copy_file.display()
+                ))
+            })?,
+        };
+        Ok(MutexGuard::map(slot, |slot| slot.insert(copy)))
+    }
+}
+
+impl LocalCopy {
+    async fn open(file: PathBuf) -> Result<Self, StoreError> {
+        let opened = tokio::task::spawn_blocking(move || Ledger::open(&file)).await;
+        let ledger = opened.map_err(|error| StoreError::Internal(error.to_string()))??;
+        let head = ledger.get(HEAD, HEAD.to_owned()).await?.as_ref().map(Entry::parse).transpose()?;
+        Ok(Self { ledger, head: head.unwrap_or(TreeHead::EMPTY) })
+    }
+
+    /// Copies the database's records up to a tree that extends the copy's.
+    pub(crate) async fn extend(&mut self, tables: &Tables, head: TreeHead) -> Result<(), StoreError> {
+        if head.size <= self.head.size {
+            return Ok(());
+        }
+        for start in (self.head.size..head.size).step_by(TILE_WIDTH as usize) {
+            self.supply(start, tables.records(start..head.size.min(start + TILE_WIDTH)).await?).await?;
+        }
+        self.ledger.merge(HEAD, vec![Entry::new(HEAD, 1, head)]).await?;
+        self.head = head;
+        Ok(())
+    }
+
+    /// Stores consecutive records, except those below the head.
+    pub(crate) async fn supply(&self, start: u64, records: Vec<Record>) -> Result<(), StoreError> {
+        let new = (start..).zip(records).filter(|(index, _)| *index >= self.head.size);
+        self.ledger
+            .merge(RECORD, new.map(|(index, record)| Entry::new(key(index), 1, record)).collect())
+            .await
+    }
+
+    pub(crate) async fn has(&self, index: u64) -> Result<bool, StoreError> {
+        Ok(self.ledger.get(RECORD, key(index)).await?.is_some())
+    }
+
+    /// Some of the first records of a range, without a gap. None if the first is missing.
+    pub(crate) async fn page(&self, range: Range<u64>) -> Result<Vec<Record>, StoreError> {
+        let mut after = range.start.checked_sub(1).map(key).unwrap_or_default();
+        let page = self.ledger.page(RECORD, &mut after).await?.unwrap_or_default();
+        range
+            .zip(page)
+            .take_while(|(index, entry)| key(*index) == entry.key)
+            .map(|(_, entry)| entry.parse())
+            .collect()
+    }
+}
+
+fn key(index: u64) -> String {
+    format!("{index:020}")
+}

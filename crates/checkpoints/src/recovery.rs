@@ -1,0 +1,123 @@
+//! Keeps a node's copy and the database in step, and gives a rewound database its lost entries back.
+//!
+//! Entries are recovered only if they lead to the root that was signed. A tree that contradicts the database stops the log for good,
+//! because signing on would make two inconsistent checkpoints.
+
+use std::collections::BTreeMap;
+
+use bowline_store::StoreError;
+use bowline_tlog::{SignedCheckpoint, Statement, TreeHead, stream_tag};
+use bowline_types::StreamId;
+
+use crate::local_copy::LocalCopy;
+use crate::log::Log;
+use crate::tables::{Batch, Cursor, LogRow, Record, State, Tables};
+
+impl Tables {
+    /// Makes the log wait for the entries of a tree that may have been signed.
+    pub(crate) async fn require(&self, row: &mut LogRow, head: TreeHead) -> Result<(), StoreError> {
+        let mut state = row.state.clone();
+        if head.size > state.size {
+            state.required = state.required.filter(|required| required.size >= head.size).or(Some(head));
+        } else if state.signed.as_ref().map(SignedCheckpoint::head) != Some(head) {
+            state.is_forked |= self.head(head.size).await? != head;
+        }
+        if state == row.state { Ok(()) } else { self.save(row, state).await }
+    }
+}
+
+impl Log {
+    /// Returns the log's row afterwards.
+    pub(crate) async fn synchronize(&self) -> Result<LogRow, StoreError> {
+        let mut copy = self.local_copy().await?;
+        let mut row = self.tables.read().await?;
+        self.tables.require(&mut row, copy.head).await?;
+        if let Some(required) = row.state.required.filter(|_| !row.state.is_forked)
+            && self.can_recover(&copy, row.state.size, required).await?
+        {
+            let count = required.size - row.state.size;
+            Box::pin(self.recover(&copy, &mut row, required)).await?;
+            self.tables.require(&mut row, copy.head).await?;
+            tracing::info!(
+                component = "checkpoints",
+                count,
+                "Recovered the entries that the database had lost"
+            );
+        }
+        if let Some(signed) = row.state.signed.as_ref().filter(|_| row.state.is_whole()) {
+            copy.extend(&self.tables, signed.head()).await?;
+        }
+        Ok(row)
+    }
+
+    async fn can_recover(&self, copy: &LocalCopy, size: u64, required: TreeHead) -> Result<bool, StoreError> {
+        if !copy.has(required.size - 1).await? {
+            return Ok(false);
+        }
+        let mut frontier = self.tables.frontier(size).await?;
+        while frontier.size() < required.size {
+            let page = copy.page(frontier.size()..required.size).await?;
+            if page.is_empty() {
+                return Ok(false);
+            }
+            page.iter()
+                .try_for_each(|record| frontier.append(&record.entry).map(drop))
+                .map_err(StoreError::damaged)?;
+        }
+        Ok(frontier.head().map_err(StoreError::damaged)? == required)
+    }
+
+    async fn recover(
+        &self,
+        copy: &LocalCopy,
+        row: &mut LogRow,
+        required: TreeHead,
+    ) -> Result<(), StoreError> {
+        let streams = self.line.store.streams().await?;
+        let by_tag: BTreeMap<_, _> =
+            streams.iter().map(|head| (stream_tag(head.stream), head.stream)).collect();
+        while row.state.required.is_some() {
+            let mut batch = Batch::default();
+            for mut record in copy.page(row.state.size..required.size).await? {
+                record.statement = record.statement.filter(|statement| record.entry.is_of(statement));
+                let known = record.statement.as_ref().and_then(Statement::stream);
+                if let Some(stream) = known.or_else(|| by_tag.get(&record.entry.tag()).copied()) {
+                    let cursor = match batch.cursors.get(&stream) {
+                        Some(cursor) => *cursor,
+                        None => self.tables.cursor(stream).await?,
+                    };
+                    batch.cursors.insert(stream, self.follow(stream, cursor, &mut record).await?);
+                }
+                batch.records.push(record);
+            }
+            if batch.records.is_empty() {
+                return Err(StoreError::damaged("the node's copy of the checkpoint log has changed"));
+            }
+            let is_last = row.state.size + batch.records.len() as u64 == required.size;
+            let state = State { required: (!is_last).then_some(required), ..row.state.clone() };
+            self.tables.append(row, state, batch).await?;
+        }
+        Ok(())
+    }
+
+    /// The cursor after a recovered record. One that stands for the database's next commitment gets that statement.
+    async fn follow(
+        &self,
+        stream: StreamId,
+        Cursor { agreed, logged }: Cursor,
+        record: &mut Record,
+    ) -> Result<Cursor, StoreError> {
+        let next = if agreed == logged { self.chain(stream, agreed, 1).await?.pop() } else { None };
+        let next = next.map(|next| Statement::of(next.chain.position, next.commitment));
+        if let Some(statement) = next.filter(|statement| record.entry.is_of(statement)) {
+            record.statement = Some(statement);
+            return Ok(Cursor { agreed: agreed + 1, logged: logged + 1 });
+        }
+        Ok(match record.statement {
+            Some(Statement::Rewind { chain_position, .. }) => {
+                Cursor { agreed: agreed.min(chain_position), logged: chain_position }
+            }
+            _ => Cursor { agreed, logged: logged + 1 },
+        })
+    }
+}

@@ -1,0 +1,353 @@
+//! The rows of one log: its state, entries and cursors.
+//!
+//! Every change of the log is one transaction that replaces the state only if it is unchanged, so any node may make it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bowline_store::sql::{self, Row, dialects, sql};
+use bowline_store::{ChangeKind, Engine, StoreError};
+use bowline_tlog::{Entry, Frontier, NodeHash, Query, SignedCheckpoint, Statement, StoredHashes, TreeHead};
+use bowline_types::{BatchId, StreamId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use uuid::Uuid;
+
+/// Raised with each new signed tree, so that every node copies it.
+pub(crate) const HEAD_CHANGES: ChangeKind = ChangeKind::new("checkpoint_heads");
+
+/// One log's rows.
+#[derive(Debug, Clone)]
+pub(crate) struct Tables {
+    pub(crate) engine: Engine,
+    pub(crate) log_id: Uuid,
+}
+
+/// A log's row, or the defaults if it has none.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LogRow {
+    pub(crate) version: i64,
+    pub(crate) state: State,
+    pub(crate) witnessed: Option<SignedCheckpoint>,
+    /// By verifier key.
+    pub(crate) witnesses: BTreeMap<String, WitnessResult>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct State {
+    /// The number of entries, which may exceed that of `signed`.
+    pub(crate) size: u64,
+    pub(crate) signed: Option<SignedCheckpoint>,
+    /// A tree that may have been signed, and whose last entries this database lacks.
+    pub(crate) required: Option<TreeHead>,
+    /// Whether a tree that may have been signed contradicts the entries. It is never reset.
+    pub(crate) is_forked: bool,
+    /// The latest loss that the log states, or that preceded it.
+    pub(crate) epoch: Option<Uuid>,
+    /// Why the appender's last pass signed nothing.
+    pub(crate) problem: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct WitnessResult {
+    pub(crate) size: Option<u64>,
+    pub(crate) cosigned_at: Option<Timestamp>,
+    pub(crate) problem: Option<String>,
+}
+
+/// An entry with what it stands for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) entry: Entry,
+    pub(crate) statement: Option<Statement>,
+}
+
+/// Positions in a stream's chain.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Cursor {
+    /// Up to here the log has the database's commitments.
+    pub(crate) agreed: u64,
+    /// Up to here it has any.
+    pub(crate) logged: u64,
+}
+
+/// Entries to append, and the cursors after them.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    pub(crate) records: Vec<Record>,
+    pub(crate) cursors: BTreeMap<StreamId, Cursor>,
+}
+
+impl State {
+    /// The largest tree that may have been signed.
+    fn head(&self) -> Option<TreeHead> {
+        self.required.or(self.signed.as_ref().map(SignedCheckpoint::head))
+    }
+
+    /// Whether the log may grow.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.required.is_none() && !self.is_forked
+    }
+}
+
+impl Batch {
+    pub(crate) fn push(&mut self, statement: Statement) -> Result<(), StoreError> {
+        self.records.push(Record {
+            entry: statement.entry().map_err(StoreError::damaged)?,
+            statement: Some(statement),
+        });
+        Ok(())
+    }
+}
+
+impl Tables {
+    pub(crate) async fn read(&self) -> Result<LogRow, StoreError> {
+        let select =
+            sql("SELECT version, state, witnessed, witnesses FROM checkpoint_logs WHERE log_id = $1");
+        let Some(row) = select.bind(self.log_id).read_one(&self.engine).await? else {
+            return Ok(LogRow::default());
+        };
+        let witnessed = row.get::<Option<String>>("witnessed")?.map(|note| note.parse());
+        Ok(LogRow {
+            version: row.get("version")?,
+            state: row.json("state")?,
+            witnessed: witnessed.transpose().map_err(StoreError::damaged)?,
+            witnesses: row.json("witnesses")?,
+        })
+    }
+
+    /// Replaces the state.
+    pub(crate) async fn save(&self, row: &mut LogRow, state: State) -> Result<(), StoreError> {
+        self.save_with(row, state, Vec::new(), None).await
+    }
+
+    /// Replaces the state, runs further statements in the same transaction, and raises their kind of change.
+    pub(crate) async fn save_with(
+        &self,
+        row: &mut LogRow,
+        state: State,
+        statements: Vec<sql::Statement>,
+        changes: Option<ChangeKind>,
+    ) -> Result<(), StoreError> {
+        let upsert = sql(
+            "INSERT INTO checkpoint_logs AS l (log_id, version, state, head) VALUES ($1, $2 + 1, $3, $4)
+             ON CONFLICT (log_id) DO UPDATE SET version = $2 + 1, state = $3, head = $4 WHERE l.version = $2",
+        );
+        let head = state.head().map(|head| json!(head).to_string());
+        let upsert = upsert.bind(self.log_id).bind(row.version).bind(json!(state).to_string()).bind(head);
+        let changes = changes.into_iter().chain((state.head() != row.state.head()).then_some(HEAD_CHANGES));
+        let saved = self.engine.transact(move |tx| {
+            Box::pin(async move {
+                if upsert.execute(tx).await? == 0 {
+                    return Err(StoreError::Unavailable(
+                        "another task has changed the checkpoint log".to_owned(),
+                    )
+                    .into());
+                }
+                for statement in statements {
+                    statement.execute(tx).await?;
+                }
+                changes.for_each(|kind| tx.raise(kind));
+                Ok(())
+            })
+        });
+        saved.await?;
+        (row.version, row.state) = (row.version + 1, state);
+        Ok(())
+    }
+
+    /// Appends a batch, and replaces the rest of the state.
+    pub(crate) async fn append(
+        &self,
+        row: &mut LogRow,
+        state: State,
+        batch: Batch,
+    ) -> Result<(), StoreError> {
+        let (mut frontier, mut statements) = (self.frontier(row.state.size).await?, Vec::new());
+        for Record { entry, statement } in batch.records {
+            let batch_id = match &statement {
+                Some(Statement::Commitment { commitment, .. }) => Some(commitment.batch_id),
+                _ => None,
+            };
+            let insert = sql("INSERT INTO checkpoint_entries VALUES ($1, $2, $3, $4, $5, $6)")
+                .bind(self.log_id)
+                .bind(frontier.size());
+            let hashes = frontier.append(&entry).map_err(StoreError::damaged)?;
+            statements.push(
+                insert
+                    .bind(entry.as_bytes())
+                    .bind(hashes)
+                    .bind(statement.as_ref().map(Statement::to_json))
+                    .bind(batch_id),
+            );
+        }
+        for (StreamId { tenant_id, store_id }, Cursor { agreed, logged }) in batch.cursors {
+            let upsert = sql("INSERT INTO checkpoint_cursors VALUES ($1, $2, $3, $4, $5)
+                 ON CONFLICT (log_id, tenant_id, store_id) DO UPDATE SET agreed = $4, logged = $5");
+            statements
+                .push(upsert.bind(self.log_id).bind(tenant_id).bind(store_id).bind(agreed).bind(logged));
+        }
+        self.save_with(row, State { size: frontier.size(), ..state }, statements, None).await
+    }
+
+    /// Keeps a checkpoint that has its quorum, unless a larger one is kept.
+    pub(crate) async fn save_witnessed(&self, checkpoint: &SignedCheckpoint) -> Result<(), StoreError> {
+        let update = sql(
+            "UPDATE checkpoint_logs SET witnessed = $2, witnessed_size = $3 WHERE log_id = $1 AND witnessed_size <= $3",
+        );
+        update
+            .bind(self.log_id)
+            .bind(checkpoint.to_string())
+            .bind(checkpoint.head().size)
+            .write(&self.engine)
+            .await
+            .map(drop)
+    }
+
+    pub(crate) async fn save_witnesses(
+        &self,
+        results: &BTreeMap<String, WitnessResult>,
+    ) -> Result<(), StoreError> {
+        let update = sql("UPDATE checkpoint_logs SET witnesses = $2 WHERE log_id = $1");
+        update.bind(self.log_id).bind(json!(results).to_string()).write(&self.engine).await.map(drop)
+    }
+
+    pub(crate) async fn evaluate(&self, query: Query) -> Result<Vec<NodeHash>, StoreError> {
+        query.evaluate(&self.hashes(query).await?).map_err(StoreError::damaged)
+    }
+
+    pub(crate) async fn frontier(&self, size: u64) -> Result<Frontier, StoreError> {
+        Ok(Frontier::new(size, self.hashes(Query::Root { size }).await?))
+    }
+
+    pub(crate) async fn head(&self, size: u64) -> Result<TreeHead, StoreError> {
+        self.frontier(size).await?.head().map_err(StoreError::damaged)
+    }
+
+    /// Every record in a range that the log has.
+    pub(crate) async fn records(&self, range: Range<u64>) -> Result<Vec<Record>, StoreError> {
+        let select = sql(
+            "SELECT entry, statement FROM checkpoint_entries WHERE log_id = $1 AND entry_index >= $2 AND entry_index < $3 ORDER BY entry_index",
+        );
+        let rows = select.bind(self.log_id).bind(range.start).bind(range.end).read(&self.engine).await?;
+        if rows.len() as u64 != range.end - range.start {
+            return Err(StoreError::damaged(format!(
+                "the checkpoint log lacks an entry from {} on",
+                range.start
+            )));
+        }
+        rows.iter().map(record).collect()
+    }
+
+    /// The statements under a tag in a range, with their indexes.
+    pub(crate) async fn statements(
+        &self,
+        tag: [u8; 32],
+        range: Range<u64>,
+    ) -> Result<Vec<(u64, Statement)>, StoreError> {
+        let select = sql(
+            "SELECT entry_index, statement FROM checkpoint_entries
+             WHERE log_id = $1 AND entry_index >= $2 AND entry_index < $3 AND substr(entry, 1, 32) = $4 AND statement IS NOT NULL
+             ORDER BY entry_index",
+        );
+        let rows = select
+            .bind(self.log_id)
+            .bind(range.start)
+            .bind(range.end)
+            .bind(&tag[..])
+            .read(&self.engine)
+            .await?;
+        rows.iter().map(|row| Ok((row.get("entry_index")?, row.json("statement")?))).collect()
+    }
+
+    /// The index and statement of a commitment among the first `size` entries.
+    pub(crate) async fn find(
+        &self,
+        batch_id: BatchId,
+        size: u64,
+    ) -> Result<Option<(u64, Statement)>, StoreError> {
+        let select = sql(
+            "SELECT entry_index, statement FROM checkpoint_entries WHERE batch_id = $1 AND log_id = $2 AND entry_index + 0 < $3
+             ORDER BY entry_index + 0 DESC LIMIT 1",
+        );
+        let row = select.bind(batch_id).bind(self.log_id).bind(size).read_one(&self.engine).await?;
+        row.map(|row| Ok((row.get("entry_index")?, row.json("statement")?))).transpose()
+    }
+
+    pub(crate) async fn cursor(&self, stream: StreamId) -> Result<Cursor, StoreError> {
+        let select = sql(
+            "SELECT agreed, logged FROM checkpoint_cursors WHERE log_id = $1 AND tenant_id = $2 AND store_id = $3",
+        );
+        let row = select
+            .bind(self.log_id)
+            .bind(stream.tenant_id)
+            .bind(stream.store_id)
+            .read_one(&self.engine)
+            .await?;
+        row.map_or_else(
+            || Ok(Cursor::default()),
+            |row| Ok(Cursor { agreed: row.get("agreed")?, logged: row.get("logged")? }),
+        )
+    }
+
+    /// Streams of which the log has commitments that the database has lost, each with the last position that survived.
+    pub(crate) async fn rewound(&self, limit: usize) -> Result<Vec<(StreamId, u64)>, StoreError> {
+        let select = sql(
+            "SELECT tenant_id, store_id, agreed FROM checkpoint_cursors WHERE log_id = $1 AND logged > agreed LIMIT $2",
+        );
+        select.bind(self.log_id).bind(limit).read(&self.engine).await?.iter().map(position).collect()
+    }
+
+    /// The streams after `after` that have commitments to log, each with the last position that the log has.
+    pub(crate) async fn behind(
+        &self,
+        after: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<(StreamId, u64)>, StoreError> {
+        let text = |same_stream: &str| {
+            format!(
+                "SELECT s.tenant_id, s.store_id, coalesce(c.agreed, 0) AS agreed FROM streams s
+                 LEFT JOIN checkpoint_cursors c ON c.log_id = $1 AND c.tenant_id = s.tenant_id AND c.store_id = s.store_id
+                 WHERE (s.tenant_id, s.store_id) >= ($2, $3) AND ($4 OR (s.tenant_id, s.store_id) <> ($2, $3))
+                   AND coalesce(c.agreed, 0) < (SELECT max(v.chain_position) FROM ves_commitments v WHERE {same_stream})
+                 ORDER BY s.tenant_id, s.store_id LIMIT $5"
+            )
+        };
+        let select = dialects(
+            text("v.stream_no = s.stream_no"),
+            text("v.tenant_id = s.tenant_id AND v.store_id = s.store_id"),
+        );
+        let (tenant, store) =
+            after.map(|stream| (stream.tenant_id.uuid(), stream.store_id.uuid())).unwrap_or_default();
+        let select = select.bind(self.log_id).bind(tenant).bind(store).bind(after.is_none()).bind(limit);
+        select.read(&self.engine).await?.iter().map(position).collect()
+    }
+
+    async fn hashes(&self, query: Query) -> Result<StoredHashes, StoreError> {
+        const SELECT: &str =
+            "SELECT entry_index, hashes FROM checkpoint_entries WHERE log_id = $1 AND entry_index";
+        let indexes: Vec<i64> =
+            query.rows().map_err(StoreError::damaged)?.into_iter().map(u64::cast_signed).collect();
+        let select =
+            dialects(format!("{SELECT} IN (SELECT value FROM json_each($2))"), format!("{SELECT} = ANY($2)"));
+        let rows = select.bind(self.log_id).bind(indexes).read(&self.engine).await?;
+        rows.iter()
+            .map(|row| Ok((row.get("entry_index")?, row.get("hashes")?)))
+            .collect::<Result<_, _>>()
+            .map(StoredHashes)
+    }
+}
+
+fn record(row: &Row) -> Result<Record, StoreError> {
+    let entry = Entry::from_slice(&row.get::<Vec<u8>>("entry")?);
+    let statement = row.get::<Option<String>>("statement")?.map(|json| serde_json::from_str(&json));
+    Ok(Record {
+        entry: entry
+            .ok_or_else(|| StoreError::damaged("an entry of the checkpoint log does not have 64 bytes"))?,
+        statement: statement.transpose().map_err(StoreError::damaged)?,
+    })
+}
+
+fn position(row: &Row) -> Result<(StreamId, u64), StoreError> {
+    Ok((row.stream()?, row.get("agreed")?))
+}

@@ -1,0 +1,295 @@
+//! Collects cosignatures from the configured witnesses.
+//!
+//! A quorum needs cosignatures of one checkpoint, so all witnesses get the same one until the round ends. Each has at most one
+//! request in flight, and one that is slow or down delays only rounds that need it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bowline_store::StoreError;
+use bowline_tlog::{AddCheckpoint, Query, SignedCheckpoint};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use reqwest::{Client, StatusCode};
+use tokio::time::{Instant, timeout};
+
+use crate::WitnessConfig;
+use crate::log::Log;
+use crate::tables::WitnessResult;
+
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const PROBLEM_CHARS_MAX: usize = 300;
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// How long a round that has its quorum waits for the other witnesses.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(2);
+/// An unchanged checkpoint is submitted again after this time, which reveals a witness that is down.
+const REFRESH: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(crate) struct WitnessClient(Client);
+
+/// Why a witness did not cosign.
+#[derive(Debug)]
+enum Rejection {
+    /// It has cosigned a larger tree.
+    Ahead(u64),
+    Other(String),
+}
+
+pub(crate) struct Collector<'l> {
+    log: &'l Log,
+    client: &'l WitnessClient,
+    round: Option<Round>,
+    peers: Vec<Peer>,
+    results: BTreeMap<String, WitnessResult>,
+}
+
+struct Round {
+    signed: SignedCheckpoint,
+    cosigned: SignedCheckpoint,
+    began: Instant,
+    is_saved: bool,
+}
+
+#[derive(Clone, Default)]
+struct Peer {
+    size: u64,
+    has_cosigned: bool,
+    is_in_flight: bool,
+    failures: u32,
+    retry_at: Option<Instant>,
+}
+
+impl WitnessClient {
+    pub(crate) fn new() -> Result<Self, reqwest::Error> {
+        // This fails only if a provider is already installed.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        Client::builder()
+            .timeout(REQUEST_TIME_MAX)
+            .redirect(reqwest::redirect::Policy::none())
+            .build()
+            .map(Self)
+    }
+
+    /// Each witness's name, with the size that it has cosigned if it confirms one.
+    pub(crate) async fn sizes(
+        &self,
+        log: &Log,
+        checkpoint: Option<&SignedCheckpoint>,
+    ) -> Vec<(String, Option<u64>)> {
+        let size = async |witness: &WitnessConfig| match self.submit(log, witness, 0, checkpoint?).await {
+            Ok(_) => checkpoint.map(|checkpoint| checkpoint.head().size),
+            Err(Rejection::Ahead(size)) => Some(size),
+            Err(Rejection::Other(_)) => None,
+        };
+        let mut requests = Vec::new();
+        for witness in &log.config.witnesses {
+            requests.push(size(witness));
+        }
+        let sizes = join_all(requests).await;
+        log.config.witnesses.iter().map(|witness| witness.key.name().to_owned()).zip(sizes).collect()
+    }
+
+    /// Returns the response, which has a valid cosignature.
+    async fn submit(
+        &self,
+        log: &Log,
+        witness: &WitnessConfig,
+        mut old_size: u64,
+        checkpoint: &SignedCheckpoint,
+    ) -> Result<String, Rejection> {
+        let (size, url) =
+            (checkpoint.head().size, format!("{}/add-checkpoint", witness.url.trim_end_matches('/')));
+        old_size = old_size.min(size);
+        for _ in 0..3 {
+            let proof = log
+                .tables
+                .evaluate(Query::Consistency { old: old_size, size })
+                .await
+                .map_err(Rejection::other)?;
+            let request = AddCheckpoint { old_size, proof, checkpoint: checkpoint.clone() };
+            let (status, body) = self.post(&url, request.to_string()).await?;
+            match (status, body.trim().parse::<u64>()) {
+                (StatusCode::OK, _) => {
+                    return checkpoint
+                        .clone()
+                        .add_cosignature(&witness.key, &body)
+                        .map(|()| body)
+                        .map_err(Rejection::other);
+                }
+                (StatusCode::CONFLICT, Ok(known)) if known > size => return Err(Rejection::Ahead(known)),
+                (StatusCode::CONFLICT, Ok(known)) if known != old_size => old_size = known,
+                _ => return Err(Rejection::of_status(status, &body)),
+            }
+        }
+        Err(Rejection::other("the size that it has cosigned keeps changing"))
+    }
+
+    async fn post(&self, url: &str, body: String) -> Result<(StatusCode, String), Rejection> {
+        let failed = |error: reqwest::Error| match error.is_timeout() {
+            true => Rejection::other(format!("it did not respond within {} s", REQUEST_TIME_MAX.as_secs())),
+            false => {
+                let causes =
+                    std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+                Rejection::other(format!(
+                    "it is unreachable: {}",
+                    causes.skip(1).last().map(ToString::to_string).unwrap_or_default()
+                ))
+            }
+        };
+        let (mut response, mut bytes) =
+            (self.0.post(url).body(body).send().await.map_err(failed)?, Vec::new());
+        while bytes.len() < RESPONSE_BYTES_MAX
+            && let Some(chunk) = response.chunk().await.map_err(failed)?
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok((response.status(), String::from_utf8_lossy(&bytes).into_owned()))
+    }
+}
+
+impl Rejection {
+    fn other(problem: impl ToString) -> Self {
+        Self::Other(problem.to_string())
+    }
+
+    fn of_status(status: StatusCode, body: &str) -> Self {
+        let meaning = match status.as_u16() {
+            404 => "it does not know this origin, or the URL is wrong",
+            403 => "it trusts none of the log's keys",
+            409 | 422 => "the checkpoint contradicts one that it has cosigned",
+            _ => "it did not cosign",
+        };
+        let text: String =
+            body.trim().chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS_MAX).collect();
+        Self::Other(format!("{meaning} (HTTP {}: {text})", status.as_u16()))
+    }
+}
+
+impl<'l> Collector<'l> {
+    pub(crate) fn new(log: &'l Log, client: &'l WitnessClient) -> Self {
+        Self {
+            log,
+            client,
+            round: None,
+            peers: vec![Peer::default(); log.config.witnesses.len()],
+            results: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until it is dropped, or returns at once without witnesses.
+    pub(crate) async fn run(mut self) {
+        let (log, client, mut requests) = (self.log, self.client, FuturesUnordered::new());
+        while !self.peers.is_empty() {
+            if let Err(error) = self.advance().await {
+                tracing::debug!(component = "checkpoints", %error, "Cannot read or save cosignatures; retrying");
+            }
+            for (index, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| peer.is_due()) {
+                let Some(Round { signed, .. }) = &self.round else { break };
+                let (checkpoint, old_size) = (signed.clone(), peer.size);
+                peer.is_in_flight = true;
+                requests.push(async move {
+                    let result =
+                        client.submit(log, &log.config.witnesses[index], old_size, &checkpoint).await;
+                    (index, checkpoint, result)
+                });
+            }
+            tokio::select! {
+                Some((index, checkpoint, result)) = requests.next() => self.record(index, &checkpoint, result).await,
+                _ = timeout(log.interval().min(STRAGGLER_WAIT), log.signed.notified()) => {}
+            }
+        }
+    }
+
+    /// Saves the round's checkpoint once it has its quorum, and begins the next round.
+    async fn advance(&mut self) -> Result<(), StoreError> {
+        if let Some(round) = &mut self.round {
+            let has_quorum =
+                self.peers.iter().filter(|peer| peer.has_cosigned).count() >= self.log.config.quorum();
+            let may_get_more = self.peers.iter().any(|peer| peer.is_in_flight || peer.is_due());
+            if may_get_more
+                && round.began.elapsed() < if has_quorum { STRAGGLER_WAIT } else { 2 * REQUEST_TIME_MAX }
+            {
+                return Ok(());
+            }
+            if has_quorum && !round.is_saved {
+                self.log.tables.save_witnessed(&round.cosigned).await?;
+                round.is_saved = true;
+            }
+        }
+        let row = self.log.tables.read().await?;
+        if self.round.is_none() {
+            self.results = row.witnesses;
+        }
+        let is_current = |signed: &_| {
+            self.round
+                .as_ref()
+                .is_some_and(|round| round.signed == *signed && round.began.elapsed() < REFRESH)
+        };
+        if let Some(signed) = row.state.signed.filter(|signed| !is_current(signed)) {
+            self.round =
+                Some(Round { cosigned: signed.clone(), signed, began: Instant::now(), is_saved: false });
+            self.peers.iter_mut().for_each(|peer| peer.has_cosigned = false);
+        }
+        Ok(())
+    }
+
+    async fn record(
+        &mut self,
+        index: usize,
+        checkpoint: &SignedCheckpoint,
+        response: Result<String, Rejection>,
+    ) {
+        let (key, peer, size) =
+            (&self.log.config.witnesses[index].key, &mut self.peers[index], checkpoint.head().size);
+        let result = self.results.entry(key.to_string()).or_default();
+        match response {
+            Ok(lines) => {
+                let round = self.round.as_mut().filter(|round| round.signed == *checkpoint);
+                let has_cosigned = round.is_some_and(|round| {
+                    round.is_saved = false;
+                    round.cosigned.add_cosignature(key, &lines).is_ok()
+                });
+                *peer = Peer { size, has_cosigned, ..Peer::default() };
+                *result = WitnessResult {
+                    size: Some(size),
+                    cosigned_at: Some(self.log.line.clock.now()),
+                    problem: None,
+                };
+            }
+            Err(rejection) => {
+                let problem = match rejection {
+                    Rejection::Ahead(known) => {
+                        format!("it has cosigned {known} entries, more than the log's {size}")
+                    }
+                    Rejection::Other(problem) => problem,
+                };
+                if peer.failures == 0 {
+                    tracing::warn!(
+                        component = "checkpoints",
+                        witness = key.name(),
+                        problem,
+                        "A witness did not cosign; retrying"
+                    );
+                }
+                (peer.is_in_flight, peer.failures) = (false, peer.failures.saturating_add(1));
+                peer.retry_at =
+                    Some(Instant::now() + self.log.interval().saturating_mul(peer.failures).min(BACKOFF_MAX));
+                if result.problem.replace(problem.clone()) == Some(problem) && peer.failures > 1 {
+                    return;
+                }
+            }
+        }
+        if let Err(error) = self.log.tables.save_witnesses(&self.results).await {
+            tracing::debug!(component = "checkpoints", %error, "Cannot save the witnesses' results");
+        }
+    }
+}
+
+impl Peer {
+    fn is_due(&self) -> bool {
+        !self.has_cosigned && !self.is_in_flight && self.retry_at.is_none_or(|at| at <= Instant::now())
+    }
+}
