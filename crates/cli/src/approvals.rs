@@ -31,6 +31,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::decide::Verb;
+use crate::checkpoints::CheckpointArgs;
 use crate::terminal::args::parse_url;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -136,6 +137,8 @@ enum Command {
         /// The output file
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+        #[command(flatten)]
+        checkpoint: CheckpointArgs,
     },
     /// Show the audit trail of one approval or of the whole organization
     Audit {
@@ -232,7 +235,7 @@ async fn dispatch(context: &Context, options: Options) -> Outcome {
         Command::Comment { id, text } => request::comment(context, &listener, id, text).await,
         Command::Assign { id, person } => people::assign(context, &listener, id, &person).await,
         Command::Messages(options) => messages::run(context, &listener, options).await,
-        Command::Proof { id, out } => prove(context, &listener, id, &out).await,
+        Command::Proof { id, out, checkpoint } => prove(context, &listener, (id, checkpoint), &out).await,
         Command::Audit { id: Some(id), .. } => {
             let call = listener.get(&["audit", "instance", &id.to_string()]);
             listener.told(context, &call, show::trail).await
@@ -345,10 +348,18 @@ fn told<T: DeserializeOwned + 'static>(
     Ok(Exit::Done)
 }
 
-async fn prove(context: &Context, listener: &Listener, id: Uuid, out: &Path) -> Outcome {
+async fn prove(
+    context: &Context,
+    listener: &Listener,
+    (id, checkpoint): (Uuid, CheckpointArgs),
+    out: &Path,
+) -> Outcome {
     // A GET changes nothing, and events that no commitment covers yet need one.
-    let call = listener.post(&["compliance-proofs", "instance", &id.to_string()], &json!({}))?;
-    let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };
+    let call =
+        checkpoint.add_to(listener.post(&["compliance-proofs", "instance", &id.to_string()], &json!({}))?);
+    let Some(text) = checkpoint.wait(async || listener.call(context, &call).await).await? else {
+        return Ok(Exit::Done);
+    };
     let data: Box<RawValue> = data_of(&text)?;
     fs::write(out, data.get())
         .map_err(|error| Failure::usage(format!("cannot write {}: {error}", out.display())))?;

@@ -28,6 +28,7 @@ mod sources;
 mod story;
 mod told;
 mod triggers;
+mod witness;
 
 use std::path::PathBuf;
 
@@ -100,6 +101,9 @@ pub(crate) struct Options {
     /// Follow an order through an approval, an agent, a contract call and a webhook instead, and verify one proof of it all offline
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "cluster", "input", "repeat"])]
     story: bool,
+    /// Let an operator rewrite history instead, and see a witness catch it
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "agents", "cluster", "story", "input", "repeat", "serve"])]
+    witness: bool,
     /// A local development node [default: start anvil from --anvil, BOWLINE_ANVIL or PATH]
     #[arg(long, value_name = "URL", conflicts_with = "anvil")]
     rpc_url: Option<String>,
@@ -128,6 +132,9 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     options.check()?;
     if options.story {
         return Box::pin(story::run(context, &options)).await;
+    }
+    if options.witness {
+        return Box::pin(witness::run(context, &options)).await;
     }
     if options.triggers {
         return Box::pin(triggers::run(context, &options)).await;

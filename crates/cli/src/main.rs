@@ -25,6 +25,7 @@ mod census;
 mod chain;
 #[cfg(feature = "evm")]
 mod chains;
+mod checkpoints;
 #[cfg(feature = "consumers")]
 mod consumers;
 mod dead_letters;
@@ -47,6 +48,7 @@ mod terminal;
 #[cfg(feature = "triggers")]
 mod triggers;
 mod verify;
+mod witness;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -107,6 +109,11 @@ enum Command {
     /// Verify exports, proofs and receipts without contacting the server
     #[command(subcommand)]
     Verify(verify::Command),
+    /// Operate the log of commitments that witnesses cosign
+    #[command(subcommand)]
+    Checkpoints(checkpoints::Command),
+    /// Cosign another party's checkpoints, and monitor your streams in its log
+    Witness(witness::Options),
     #[cfg(feature = "anchor")]
     /// Anchor commitments on a public chain, and check that they stay there
     #[command(subcommand)]
@@ -219,6 +226,8 @@ fn run(cli: Cli) -> Outcome {
         #[cfg(feature = "consumers")]
         Command::Consumers(what) => block_on(consumers::run(&context, what)),
         Command::Verify(what) => verify::run(&context, what),
+        Command::Checkpoints(what) => block_on(checkpoints::run(&context, what)),
+        Command::Witness(options) => block_on(witness::run(&context, options)),
         #[cfg(feature = "anchor")]
         Command::Anchors(what) => block_on(anchors::run(&context, what)),
         Command::DeadLetters(what) => block_on(dead_letters::run(&context, what)),

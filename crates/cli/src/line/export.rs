@@ -14,6 +14,7 @@ use indicatif::ProgressBar;
 use serde::Deserialize;
 use tempfile::NamedTempFile;
 
+use crate::checkpoints::CheckpointArgs;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -34,7 +35,7 @@ pub(crate) struct Options {
     /// First sequence number [default: 1]
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last sequence number [default: the head]
+    /// Last sequence number [default: the head; with a checkpoint, the last committed event]
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// Write to this file, `-` is stdout [default: STORE-FROM-TO.bowline.ndjson]
@@ -43,6 +44,8 @@ pub(crate) struct Options {
     /// Do not verify the download
     #[arg(long)]
     no_verify: bool,
+    #[command(flatten)]
+    checkpoint: CheckpointArgs,
 }
 
 /// The fields of the first line that are used here.
@@ -60,11 +63,11 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         .stream(stream)
         .query("from", options.from)
         .query("to", options.to);
-    let client = context.client()?;
+    let (call, client) = (options.checkpoint.add_to(call), context.client()?);
     if context.prints(&client, &call) {
         return Ok(Exit::Done);
     }
-    let incoming = client.open(&call).await?;
+    let incoming = options.checkpoint.wait(async || Ok(client.open(&call).await?)).await?;
     let to_stdout = options.out.as_deref() == Some(Path::new("-"));
     if to_stdout && options.no_verify {
         let mut download = Download::new(context.quiet());

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::explain;
+use crate::checkpoints::CheckpointArgs;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -31,6 +32,8 @@ pub(crate) struct ProveOptions {
     out: Option<PathBuf>,
     #[command(flatten)]
     stream: StreamArgs,
+    #[command(flatten)]
+    checkpoint: CheckpointArgs,
 }
 
 /// Part of a traced message. Builds without the `agents` feature read it too, and lack the server's type.
@@ -57,7 +60,7 @@ impl Hop {
 }
 
 pub(super) async fn prove(context: &Context, options: ProveOptions) -> Outcome {
-    let ProveOptions { mut id, out, stream } = options;
+    let ProveOptions { mut id, out, stream, checkpoint } = options;
     if let Ok(event) = explain::EventRef::parse(&id) {
         let Some(whole) = explain::whole_id_in_any_stream(context, event, stream).await? else {
             return Ok(Exit::Done);
@@ -65,9 +68,9 @@ pub(super) async fn prove(context: &Context, options: ProveOptions) -> Outcome {
         id = whole;
     }
     let request = async |id: &str| {
-        context
-            .call(&within(stream.tenant, Call::post(&["api", "v1", "stories", id, "bundle"], &json!({}))?))
-            .await
+        let call = Call::post(&["api", "v1", "stories", id, "bundle"], &json!({}))?;
+        let call = checkpoint.add_to(within(stream.tenant, call));
+        checkpoint.wait(async || context.call(&call).await).await
     };
     let mut response = request(&id).await;
     if response.as_ref().is_err_and(is_inapplicable)

@@ -197,7 +197,11 @@ fn print(export: &VerifiedExport) -> Result<(), Failure> {
 /// What the file says that no signature and no root covers: `event.command_id (12), header.exported_at (1)`.
 fn unproven(report: &ExportReport) -> String {
     let counted = report.unproven.iter().map(|(name, count)| format!("{name} ({count})"));
-    counted.collect::<Vec<_>>().join(", ")
+    match report.unproven.is_empty() {
+        true => "that the operator has signed no other history; only a monitor of the stream shows that"
+            .to_owned(),
+        false => counted.collect::<Vec<_>>().join(", "),
+    }
 }
 
 fn remedy(error: &Error) -> &'static str {

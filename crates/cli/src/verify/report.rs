@@ -3,7 +3,7 @@
 //! The verdict, warnings and unproven claims come from `bowline-verify`. This file only prints them.
 
 use bowline_types::TenantId;
-use bowline_verify::{Policy, Report, Verdict};
+use bowline_verify::{Policy, Report, Verdict, WitnessPolicy};
 use bowline_ves::AgentPublicKey;
 use clap::Args;
 use serde_json::{Value, json};
@@ -24,6 +24,14 @@ pub(crate) struct Requirements {
     /// Fail unless one of these passkeys signed each decision of an approval proof or bundle; may be repeated
     #[arg(long, value_name = "FINGERPRINT", value_parser = bowline_ves::Hash::parse_hex)]
     passkey: Vec<bowline_ves::Hash>,
+    /// Fail unless the file has a checkpoint of this policy's log, with its quorum of witnesses
+    #[arg(long, value_name = "FILE", value_parser = read_witness_policy)]
+    policy: Option<WitnessPolicy>,
+}
+
+fn read_witness_policy(path: &str) -> Result<WitnessPolicy, String> {
+    let text = bowline_files::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+    text.parse().map_err(|error: bowline_tlog::Error| error.to_string())
 }
 
 impl Requirements {
@@ -32,6 +40,7 @@ impl Requirements {
         (policy.sequencer_keys, policy.strict, policy.tenant_id) =
             (sequencer_keys, self.strict, self.organization);
         policy.passkeys.clone_from(&self.passkey);
+        policy.witness_policy.clone_from(&self.policy);
         policy
     }
 }
@@ -46,7 +55,7 @@ pub(crate) fn print(
     print_caveats(context, report, pin)?;
     match context.is_json() {
         true => output::line(&to_json(report).to_string())?,
-        false => text()?,
+        false => print_checkpoint(report).and_then(|()| text())?,
     }
     Ok(Exit::Done)
 }
@@ -66,6 +75,25 @@ pub(crate) fn print_caveats(context: &Context, report: &Report, pin: &str) -> Re
         }
     }
     Ok(())
+}
+
+fn print_checkpoint(report: &Report) -> Result<(), Failure> {
+    let Some(checkpoint) = report.details.get("checkpoint") else { return Ok(()) };
+    let names: Vec<_> = checkpoint["witnesses"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|witness| witness["name"].as_str())
+        .collect();
+    let cosigned = match names.is_empty() {
+        true => "no witness was checked (see --policy)".to_owned(),
+        false => format!("cosigned by {}", names.join(", ")),
+    };
+    let origin = checkpoint["origin"].as_str().unwrap_or_default();
+    output::line(&output::shown(
+        &format!("in the log {origin} at size {}; {cosigned}", checkpoint["size"]),
+        usize::MAX,
+    ))
 }
 
 pub(crate) fn print_unproven(report: &Report) -> Result<(), Failure> {

@@ -1,0 +1,17 @@
+//! A witness (C2SP tlog-witness) that a counterparty runs from a folder, optionally with a monitor of its own streams.
+//!
+//! The witness never cosigns two inconsistent checkpoints of one log: it compares and stores in one synced transaction before it
+//! responds. The monitor also reads the entries, and withholds the cosignature while an alarm is open. This crate trusts nothing
+//! that a node says unless a checkpoint's signature covers it.
+
+mod alarms;
+mod chain;
+mod entries;
+mod folder;
+mod monitor;
+mod protocol;
+
+pub use alarms::{Alarm, AlarmKind};
+pub use folder::{Error, Folder, WitnessedLog};
+pub use monitor::{LogSource, Monitor};
+pub use protocol::{REQUEST_BYTES_MAX, Witness};

@@ -1,0 +1,134 @@
+//! A log in memory, and a witness of it.
+//!
+//! The log signs whatever a test appends, and may show another statement than an entry stands for.
+
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use bowline_tlog::{
+    AddCheckpoint, Entry, Frontier, KeyKind, NoteSigner, Query, SignedCheckpoint, Statement, StoredHashes,
+    Tile,
+};
+use bowline_types::StreamId;
+use bowline_ves::SecretKey;
+use bowline_witness::{Folder, LogSource, Monitor, Witness};
+use futures_util::future::BoxFuture;
+use serde_json::json;
+use tempfile::TempDir;
+use tower::ServiceExt as _;
+
+const ORIGIN: &str = "shop.example/log";
+
+/// An entry, and the statement that the node shows for it.
+type Record = (Entry, Option<Statement>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Log(Arc<Mutex<Vec<Record>>>, &'static str);
+
+pub(crate) struct Counterparty {
+    pub(crate) folder: Folder,
+    pub(crate) monitor: Option<Arc<Monitor>>,
+    router: Router,
+    pub(crate) path: TempDir,
+}
+
+pub(crate) fn signer(origin: &str, seed: u8) -> NoteSigner {
+    NoteSigner::new(origin, KeyKind::Log, SecretKey::from_seed([seed; 32])).unwrap()
+}
+
+impl Log {
+    /// A log with entries of no known stream.
+    pub(crate) fn of(fillers: &[u8]) -> Self {
+        let records = fillers.iter().map(|byte| (Entry::from_slice(&[*byte; 64]).unwrap(), None)).collect();
+        Self(Arc::new(Mutex::new(records)), ORIGIN)
+    }
+
+    pub(crate) fn with_new_origin() -> Self {
+        Self(Arc::default(), "shop.example/log2")
+    }
+
+    pub(crate) fn push(&self, statement: &Statement) {
+        self.push_shown_as(statement, Some(statement));
+    }
+
+    pub(crate) fn push_shown_as(&self, statement: &Statement, shown: Option<&Statement>) {
+        self.0.lock().unwrap().push((statement.entry().unwrap(), shown.cloned()));
+    }
+
+    pub(crate) fn request(&self, old_size: u64) -> AddCheckpoint {
+        let (mut frontier, entries) = (Frontier::default(), self.0.lock().unwrap());
+        let rows = StoredHashes(
+            (0..).zip(entries.iter().map(|(entry, _)| frontier.append(entry).unwrap())).collect(),
+        );
+        AddCheckpoint {
+            old_size,
+            proof: Query::Consistency { old: old_size, size: frontier.size() }.evaluate(&rows).unwrap(),
+            checkpoint: SignedCheckpoint::sign(self.1, frontier.head().unwrap(), &[signer(self.1, 1)])
+                .unwrap(),
+        }
+    }
+
+    fn respond(&self, path: &str, query: &[(&str, String)]) -> Vec<u8> {
+        if path == "checkpoint" {
+            return self.request(0).checkpoint.to_string().into_bytes();
+        }
+        let entries = self.0.lock().unwrap();
+        if let Some(tile) = path.strip_prefix("tile/").and_then(Tile::parse) {
+            return Tile::encode_entries(
+                entries
+                    .iter()
+                    .skip(tile.index as usize * 256)
+                    .take(tile.width as usize)
+                    .map(|(entry, _)| *entry),
+            );
+        }
+        let shown = entries.iter().enumerate().skip(query[0].1.parse().unwrap());
+        let data: Vec<_> = shown
+            .filter_map(|(index, (_, shown))| Some(json!({ "index": index, "statement": shown.as_ref()? })))
+            .collect();
+        json!({ "data": data, "chain_length": 1 }).to_string().into_bytes()
+    }
+}
+
+impl LogSource for Log {
+    fn get<'s>(
+        &'s self,
+        path: &'s str,
+        query: &'s [(&'static str, String)],
+    ) -> BoxFuture<'s, Result<Vec<u8>, String>> {
+        Box::pin(async move { Ok(self.respond(path, query)) })
+    }
+}
+
+impl Counterparty {
+    pub(crate) fn new(monitored: Option<(&Log, StreamId)>) -> Self {
+        Self::in_folder(tempfile::tempdir().unwrap(), monitored)
+    }
+
+    pub(crate) fn in_folder(path: TempDir, monitored: Option<(&Log, StreamId)>) -> Self {
+        let log_keys = vec![signer(monitored.map_or(ORIGIN, |(log, _)| log.1), 1).key().clone()];
+        let folder = Folder::open(path.path(), Some("supplier.example/w1")).unwrap();
+        let monitor = monitored.map(|(log, stream)| {
+            Arc::new(
+                Monitor::new(folder.clone(), log_keys.clone(), vec![stream], Box::new(log.clone())).unwrap(),
+            )
+        });
+        let router = Witness { folder: folder.clone(), log_keys, monitor: monitor.clone() }.into_router();
+        Self { folder, monitor, router, path }
+    }
+
+    pub(crate) async fn submit(&self, body: impl ToString) -> (u16, String) {
+        let request = Request::post("/add-checkpoint").body(Body::from(body.to_string())).unwrap();
+        let response = self.router.clone().oneshot(request).await.unwrap();
+        (
+            response.status().as_u16(),
+            String::from_utf8(to_bytes(response.into_body(), 1 << 20).await.unwrap().to_vec()).unwrap(),
+        )
+    }
+
+    pub(crate) async fn alarm_kinds(&self) -> Vec<String> {
+        self.folder.alarms().await.unwrap().into_iter().map(|alarm| alarm.kind).collect()
+    }
+}

@@ -1,0 +1,7 @@
+//! The witness and its monitor against a log whose operator signs anything.
+
+#![allow(clippy::unwrap_used)]
+
+mod log;
+mod monitor;
+mod protocol;

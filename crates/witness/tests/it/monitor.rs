@@ -1,0 +1,148 @@
+//! Each way of misstating a stream raises its alarm, and withholds the cosignature until it is accepted.
+//!
+//! Most tests start from a log with one commitment that the monitor has cosigned.
+
+use std::time::Duration;
+
+use bowline_tlog::Statement;
+use bowline_types::{BatchId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::{Commitment, Hash};
+
+use crate::log::{Counterparty, Log};
+
+const STREAM: StreamId = StreamId::new(TenantId::from_bytes([1; 16]), StoreId::from_bytes([2; 16]));
+
+/// A commitment of two events.
+fn commitment(start: u64, prev_state_root: Hash, content: u8) -> Commitment {
+    let (id, root) = (BatchId::from_bytes([content; 16]), (Hash::new([content; 32]), 2));
+    Commitment::seal_root(id, STREAM, root, start, start + 1, prev_state_root, Timestamp::from_micros(1))
+        .unwrap()
+}
+
+fn first() -> Commitment {
+    commitment(1, Hash::ZERO, 1)
+}
+
+/// A monitor that has cosigned the first commitment, which follows a full tile of other entries.
+async fn monitored() -> (Log, Counterparty) {
+    let log = Log::of(&[7; 299]);
+    let witness = Counterparty::new(Some((&log, STREAM)));
+    log.push(&Statement::of(1, first()));
+    assert_eq!(witness.submit(log.request(0)).await.0, 200);
+    (log, witness)
+}
+
+#[tokio::test]
+async fn only_a_continued_chain_passes() {
+    let root = first().new_state_root;
+    let next = commitment(3, root, 2);
+    let (tenant_id, store_id) = (STREAM.tenant_id, STREAM.store_id);
+    for (kind, statement) in [
+        (None, Statement::of(2, next.clone())),
+        (Some("fork"), Statement::of(1, commitment(1, Hash::ZERO, 2))),
+        (Some("fork"), Statement::of(2, commitment(2, root, 2))),
+        (Some("gap"), Statement::of(3, next.clone())),
+        (Some("gap"), Statement::of(2, commitment(4, root, 2))),
+        (Some("broken"), Statement::of(2, commitment(3, Hash::ZERO, 2))),
+        (Some("broken"), Statement::of(2, Commitment { merkle_root: Hash::ZERO, ..next })),
+        (
+            Some("correction"),
+            Statement::of(2, Commitment { corrects: Some(first().batch_id), ..commitment(1, root, 2) }),
+        ),
+        (Some("restore"), Statement::Rewind { tenant_id, store_id, chain_position: 0, epoch: None }),
+        (
+            Some("restore"),
+            Statement::Restore {
+                epoch: uuid::Uuid::nil(),
+                cause: "restore".to_owned(),
+                at: Timestamp::from_micros(1),
+            },
+        ),
+    ] {
+        let (log, witness) = monitored().await;
+        log.push(&statement);
+        let status = witness.submit(log.request(300)).await.0;
+        assert_eq!(witness.alarm_kinds().await, Vec::from_iter(kind), "{statement:?}");
+        assert_eq!(status, if kind.is_some() { 503 } else { 200 });
+        if kind.is_some() {
+            assert_eq!(witness.submit(log.request(300)).await.0, 503);
+            assert!(witness.folder.accept(1).await.unwrap());
+            assert_eq!(witness.submit(log.request(300)).await.0, 200);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_fork_is_saved_with_both_statements() {
+    let (log, witness) = monitored().await;
+    let rewritten = Statement::of(1, commitment(1, Hash::ZERO, 2));
+    log.push(&rewritten);
+    witness.submit(log.request(300)).await;
+    let evidence = witness.folder.alarms().await.unwrap().remove(0).evidence.unwrap();
+    let checkpoint = log.request(0).checkpoint;
+    for (name, index, statement) in [("first", 299, Statement::of(1, first())), ("second", 300, rewritten)] {
+        let saved = std::fs::read_to_string(evidence.join(format!("{name}.tlog-proof"))).unwrap();
+        let hashes = saved.lines().skip(3).take_while(|line| !line.is_empty());
+        let path: Vec<_> = hashes.map(|hash| serde_json::from_value(hash.into()).unwrap()).collect();
+        assert!(checkpoint.head().includes(index, &statement.entry().unwrap(), &path));
+        assert_eq!(saved, checkpoint.proof_file(&statement, index, &path));
+    }
+}
+
+#[tokio::test]
+async fn a_node_cannot_hide_or_replace_a_statement() {
+    let (hidden, harmless) = (
+        Statement::of(1, commitment(1, Hash::ZERO, 2)),
+        Statement::of(2, commitment(3, first().new_state_root, 2)),
+    );
+    for shown in [None, Some(&harmless)] {
+        let (log, witness) = monitored().await;
+        log.push_shown_as(&hidden, shown);
+        assert_eq!(witness.submit(log.request(300)).await.0, 503);
+        assert_eq!(witness.alarm_kinds().await, ["withheld"]);
+    }
+}
+
+#[tokio::test]
+async fn entries_must_lead_to_the_signed_root() {
+    let witness = Counterparty::new(Some((&Log::of(&[1, 2]), STREAM)));
+    assert_eq!(witness.submit(Log::of(&[1, 3]).request(0)).await.0, 503);
+    assert_eq!(witness.alarm_kinds().await, ["fork"]);
+}
+
+#[tokio::test]
+async fn a_log_that_omits_a_commitment_becomes_stale() {
+    let witness = Counterparty::new(Some((&Log::of(&[1]), STREAM)));
+    assert_eq!(poll_until_alarm(&witness, 500).await, ["stale"]);
+}
+
+async fn poll_until_alarm(witness: &Counterparty, stale_after_ms: u64) -> Vec<String> {
+    let alarm = async {
+        while witness.alarm_kinds().await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        () = witness.monitor.as_ref().unwrap().run(Duration::from_millis(20), Duration::from_millis(stale_after_ms)) => {}
+        () = alarm => {}
+    }
+    witness.alarm_kinds().await
+}
+
+#[tokio::test]
+async fn a_new_origin_does_not_begin_a_new_history() {
+    for (repeated, kind) in [(first(), None), (commitment(1, Hash::ZERO, 2), Some("fork"))] {
+        let log = Log::with_new_origin();
+        let witness = Counterparty::in_folder(monitored().await.1.path, Some((&log, STREAM)));
+        log.push(&Statement::of(1, repeated));
+        assert_eq!(witness.submit(log.request(0)).await.0, if kind.is_some() { 503 } else { 200 });
+        assert_eq!(witness.alarm_kinds().await, Vec::from_iter(kind));
+    }
+
+    // The node states a chain of one commitment.
+    let (log, witness) = monitored().await;
+    log.push(&Statement::of(2, commitment(3, first().new_state_root, 2)));
+    assert_eq!(witness.submit(log.request(300)).await.0, 200);
+    let witness = Counterparty::in_folder(witness.path, Some((&Log::with_new_origin(), STREAM)));
+    assert_eq!(poll_until_alarm(&witness, 60_000).await, ["restore"]);
+}
