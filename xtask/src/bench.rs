@@ -14,6 +14,7 @@ mod bars;
 pub(crate) mod builds;
 mod casper;
 mod chain;
+mod checkpoints;
 mod cluster;
 mod commit;
 mod compare;
@@ -89,7 +90,10 @@ pub(crate) enum Benchmark {
     ///
     /// Starts 100,000 approvals. The Markdown goes to stdout and into the output file, between its `bench actions` marks.
     Actions(Options),
-
+    /// Measure ingest with and without the checkpoint log, and a checkpoint's cost as the log grows tenfold
+    ///
+    /// Creates a million commitments. The Markdown goes to stdout and into the output file, between its `bench checkpoints` marks.
+    Checkpoints(Options),
     /// Measure durable messages and failover on three nodes, against three members of etcd
     ///
     /// Takes about five minutes. With --compare or --base-binary it also compares the rates of an unclustered node. The
@@ -198,6 +202,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Growth(options) => growth::run(workspace, options),
         Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Actions(options) => actions::run(workspace, options),
+        Benchmark::Checkpoints(options) => checkpoints::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Cluster(options) => cluster::run(workspace, options),
         Benchmark::Ingest(options) => ingest(workspace, options),

@@ -12,6 +12,7 @@ use crate::packages::on_path;
 pub(crate) const HELM: Package = Package { name: "kubernetes-helm", version: "4.2.0", program: "helm" };
 pub(crate) const COMPOSE: Package =
     Package { name: "docker-compose", version: "5.5.1", program: "docker-compose" };
+pub(crate) const PYTHON: Package = Package { name: "python", version: "3.13", program: "python3.13" };
 
 /// A package and the program that is needed from it.
 pub(crate) struct Package {
@@ -23,11 +24,16 @@ pub(crate) struct Package {
 impl Package {
     /// The program; `None` if neither it nor micromamba is available.
     pub(crate) fn find_or_install(&self, target: &Path) -> Result<Option<PathBuf>> {
+        on_path(self.program).map_or_else(|| self.install(target), |found| Ok(Some(found)))
+    }
+
+    /// The program from conda-forge, whatever is on the PATH; `None` without micromamba.
+    pub(crate) fn install(&self, target: &Path) -> Result<Option<PathBuf>> {
         let Self { name, version, program } = self;
         let prefix = target.join(format!("{name}-{version}"));
         let installed = prefix.join("bin").join(program);
-        if let Some(found) = on_path(program).or_else(|| installed.is_file().then(|| installed.clone())) {
-            return Ok(Some(found));
+        if installed.is_file() {
+            return Ok(Some(installed));
         }
         let Some(micromamba) = on_path("micromamba") else { return Ok(None) };
         let mut command = Command::new(micromamba);

@@ -35,6 +35,17 @@ pub(crate) fn faketime() -> Result<PathBuf> {
     find_or_install(faketime_library, "libfaketime", "install libfaketime below /usr/lib")
 }
 
+/// The program `go`, with `golang.org/x/mod` below `/usr/share/gocode`.
+pub(crate) fn go() -> Result<PathBuf> {
+    let library = || existing("/usr/share/gocode/src/golang.org/x/mod/sumdb/note/note.go");
+    find_or_install(
+        library,
+        "golang-golang-x-mod-dev",
+        "install golang.org/x/mod below /usr/share/gocode/src",
+    )?;
+    program_of("golang-go", "go")
+}
+
 /// The program `chromium`.
 pub(crate) fn chromium() -> Result<PathBuf> {
     // The full browser renders its own interface even when it is headless.

@@ -9,8 +9,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::packages;
 use crate::postgres::last_lines;
+use crate::{conda, packages};
 
 /// The one dependency of the Python client; programs that validate the API's description, generate a client from it,
 /// and test a node against it; a mail server; StateSet's sync client; and the schemas of compose files and of Kubernetes' manifests.
@@ -19,6 +19,8 @@ const FOR_TESTS: &str = "cryptography==48.0.0 wasmtime==51.0.0 openapi-spec-vali
                          stateset-embedded==1.40.0";
 const LANGGRAPH: &str =
     "cryptography==48.0.0 langgraph==1.3.6 langgraph-checkpoint-sqlite==3.2.0 langchain-core==1.9.8";
+/// An independent implementation of the witness protocol.
+const WITNESS: &str = "aics-witness==0.1.0 aics-tlog==0.2.1";
 const MANUALLY: &str = "install Python 3.11 or newer with venv and pip";
 const LOG_LINES_SHOWN: usize = 15;
 
@@ -32,15 +34,32 @@ pub(crate) fn with_langgraph(target: &Path) -> Result<PathBuf> {
     find_or_install(target, "python-langgraph", LANGGRAPH)
 }
 
+/// The program `aics-witness`, which needs a newer Python than Debian's.
+pub(crate) fn witness(target: &Path) -> Result<PathBuf> {
+    // The one on the PATH may be a version manager's shim that does not run.
+    let base = || conda::PYTHON.install(target)?.map_or_else(|| conda::PYTHON.require(target), Ok);
+    let python = install_with(base, target, "python-witness", WITNESS)?;
+    Ok(python.with_file_name("aics-witness"))
+}
+
 /// The program `python` that has `packages`, each written as `name==version` with a blank between two; `folder` is its place in
 /// the target folder.
 pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &str) -> Result<PathBuf> {
+    install_with(|| packages::find_or_install(with_venv, "python3-venv", MANUALLY), target, folder, packages)
+}
+
+fn install_with(
+    base: impl FnOnce() -> Result<PathBuf>,
+    target: &Path,
+    folder: &str,
+    packages: &str,
+) -> Result<PathBuf> {
     let folder = target.join(folder);
     let python = folder.join("bin/python");
     if fs::read_to_string(folder.join("installed")).is_ok_and(|installed| installed == packages) {
         return Ok(python);
     }
-    let system = packages::find_or_install(with_venv, "python3-venv", MANUALLY)?;
+    let system = base()?;
     eprintln!("Python: installing {packages} into {}", folder.display());
     fs::create_dir_all(target).with_context(|| format!("cannot make {}", target.display()))?;
     run(Command::new(system).args(["-m", "venv", "--clear"]).arg(&folder), "python3 -m venv")?;

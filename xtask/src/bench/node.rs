@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::fixtures::http::Client;
 use crate::postgres::{free_port, last_lines};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,6 +73,18 @@ impl Node {
 
     pub(super) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
+    }
+
+    pub(super) fn client(&self) -> Client {
+        Client::new(self.port).header("X-API-Key", super::ADMIN_API_KEY)
+    }
+
+    /// The node's processor time so far.
+    pub(super) fn cpu_ms(&self) -> Result<f64> {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()))?;
+        // Fields 14 and 15 count hundredths of a second. The name before them may contain spaces.
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        fields.skip(11).take(2).map(|ticks| Ok(ticks.parse::<f64>()? * 10.0)).sum()
     }
 
     /// The node's peak memory so far.

@@ -33,6 +33,8 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_NFT", |_| text(packages::program_of("nftables", "nft")?)),
     ("BOWLINE_TEST_FAKETIME", |_| text(packages::faketime()?)),
     ("BOWLINE_TEST_OPENSSL", |_| text(packages::program("openssl")?)),
+    ("BOWLINE_TEST_GO", |_| text(packages::go()?)),
+    ("BOWLINE_TEST_WITNESS", |run| text(python::witness(&run.target)?)),
     ("BOWLINE_TEST_BASH", |_| {
         // Runbooks and scripts call these.
         for name in ["curl", "jq", "make", "openssl"] {

@@ -1,4 +1,6 @@
 //! `bowline apply` with the released purchase example: validation before any write, idempotence, updates and secrets.
+//!
+//! Dry runs and named actions have their own files.
 
 use std::sync::Arc;
 

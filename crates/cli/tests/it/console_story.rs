@@ -55,5 +55,8 @@ pub(crate) async fn a_story_is_drawn_and_its_bundle_is_checked(site: Arc<TestSit
             .until(&format!("document.querySelector('.steps .wrong')?.innerText.includes('{named}')"))
             .await;
     }
+    browser.write("witnesses", &format!("log {}\nquorum none", crate::witnesses::other_log_key())).await;
+    browser.choose(&site.path(file)).await;
+    browser.until_told("requires a checkpoint").await;
     assert_eq!(browser.call("faults", json!({})).await, json!([]));
 }

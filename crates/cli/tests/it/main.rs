@@ -208,6 +208,8 @@ mod shared_database;
 mod story_control;
 mod surroundings;
 mod whole_product;
+mod witness_peers;
+mod witnesses;
 
 on_both! {
     stateset {

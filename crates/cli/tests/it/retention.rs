@@ -1,4 +1,6 @@
 //! Retention of whole stories: an organization's archival policy, and the erasure of closed approvals.
+//!
+//! The whole-product test covers both across a restore.
 
 use std::fs;
 use std::sync::Arc;
@@ -83,7 +85,8 @@ async fn one_policy_archives_whole_stories(site: Arc<TestSite>) {
     shop.node = shop.node.again().await;
     let person = Person::with_key(&site, &shop.node, ADMIN_KEY);
     purchase(&shop, "during the outage").await;
-    shop.api().get(&format!("{REQUESTS}/{approval}")).await.refused(503, "ARCHIVE_UNAVAILABLE");
+    let archived = shop.api().get(&format!("{REQUESTS}/{approval}")).await;
+    assert_eq!((archived.status, &archived.body()["error"]["code"]), (503, &json!("ARCHIVE_UNAVAILABLE")));
     fs::rename(site.path("unmounted"), site.path("archive")).unwrap();
     assert_eq!(shop.counter().await, 3);
 

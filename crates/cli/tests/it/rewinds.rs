@@ -128,7 +128,7 @@ async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
 
     person.asks("rewind accept --yes").await;
     node.until_restarted().await;
-    author.grow(&node.api(), 3).await;
+    author.grow(&node.api(), 5).await;
     export(&site, &node, &author, "current").await;
     assert_eq!(survivor(&records(&site, &node, &author).await[0], &author), json!([1, 4]));
     for (files, expected) in
@@ -137,7 +137,7 @@ async fn a_running_node_never_signs_a_number_twice(site: Arc<TestSite>) {
         assert_eq!(verdict(&site, &node, files).await, expected, "{files}");
     }
     admin(&site, &node).asks("doctor --check rewind").await;
-    site.assert_clean("data", 5).await;
+    site.assert_clean("data", 7).await;
 }
 
 async fn records_supersede_exactly_the_lost_events(site: Arc<TestSite>) {

@@ -157,6 +157,7 @@ impl Tenant {
             ("{action_id}", part("actions")),
             ("{id}", id),
             ("{name}", "billing"),
+            ("{path}", "entries/000"),
             ("{organization_id}", &self.author.stream.tenant_id.to_string()),
         ]
         .into_iter()

@@ -1,4 +1,6 @@
 //! An organization that has applied the released purchase example, with one API key on the node's main port.
+//!
+//! It only drives the node; the tests make the assertions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! A node among the limits and variables of real hosts: resource limits, keys with stray spaces, log pipes and trace collectors.
+//!
+//! Each test starts a node under one such condition. Buckets have their own file.
 
 use std::fs;
 use std::sync::Arc;

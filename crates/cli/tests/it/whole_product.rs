@@ -15,7 +15,7 @@ mod external {
 }
 
 mod postgres {
-    tests! { Postgres: whole_product { a_cluster_keeps_the_guarantees, } }
+    tests! { Postgres: whole_product { a_cluster_keeps_the_guarantees, a_cluster_is_witnessed, } }
 }
 
 async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
@@ -38,6 +38,14 @@ async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
         "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event loses_an_attempt only_approved doubtful edits_and bypassed passkey imported control.",
     )
     .await;
+}
+
+async fn a_cluster_is_witnessed(site: Arc<TestSite>) {
+    let redis = Redis::start(&site.path("")).await;
+    let options =
+        format!("--topology postgres-cluster --redis-url {} --faults 1 --only witnesses.", redis.url());
+    let (has_passed, output) = run(&site.path("run"), &options).await;
+    assert!(has_passed, "{output}");
 }
 
 async fn planted_defects_are_found(site: Arc<TestSite>) {

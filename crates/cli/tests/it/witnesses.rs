@@ -1,0 +1,323 @@
+//! The checkpoint log with real witnesses: witnessed proofs, outages, key rotations and restores.
+//!
+//! Each witness is a process with a monitor. The rules of single alarms are tested in `bowline-witness`.
+
+use std::fs;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::backups::stop;
+use crate::commands::Person;
+use crate::erasure::{erase, flags};
+use crate::node::{ADMIN_KEY, Node, Running, bowline};
+use crate::shop::Shop;
+use crate::site::{TestSite, closed_port, until};
+
+on_both! {
+    witnesses {
+        proofs_carry_a_checkpoint_that_cannot_be_stripped,
+        an_outage_and_key_rotations_lose_nothing,
+        the_log_survives_restores,
+    }
+}
+
+mod one_engine {
+    mod sqlite {
+        tests! { Sqlite: witnesses { the_demo_catches_a_rewritten_history, } }
+    }
+
+    mod postgres {
+        tests! { Postgres: witnesses { nodes_share_one_log, } }
+    }
+}
+
+pub(crate) const ORIGIN: &str = "shop.example/log";
+
+/// A counterparty's folder and address.
+struct Supplier {
+    site: Arc<TestSite>,
+    key: String,
+    address: String,
+}
+
+impl Supplier {
+    async fn new(site: &Arc<TestSite>) -> Self {
+        let status = bowline(
+            &site.path(""),
+            &["witness", "--name", "supplier.example/w1", "status", "--data", "supplier", "--output", "json"],
+        )
+        .await;
+        Self {
+            site: Arc::clone(site),
+            key: status.json(0)["key"].as_str().unwrap().to_owned(),
+            address: format!("127.0.0.1:{}", closed_port()),
+        }
+    }
+
+    fn settings(&self) -> String {
+        settings(&self.key, &self.address)
+    }
+
+    /// Starts the witness with the log's present keys, and with a monitor of the author's stream.
+    async fn start(&self, node: &Node, author: &Author) -> Running {
+        let operator = admin(&self.site, node);
+        let credential =
+            operator.types(&format!("checkpoints monitor-key --tenant {}", author.stream.tenant_id)).await;
+        let credential = credential.must(0).stdout.trim();
+        assert_eq!(node.api().with_key(credential).get(&author.path("events", "")).await.status, 403);
+        let logs: String = log_keys(&operator).await.iter().map(|key| format!(" --log {key}")).collect();
+        let (stream, url) =
+            (format!("{}/{}", author.stream.tenant_id, author.stream.store_id), node.address());
+        let command = format!(
+            "witness --data supplier --listen {} --monitor {stream} --url {url} --api-key {credential} --interval 1s{logs}",
+            self.address
+        );
+        let mut running = Running::start(&self.site.path(""), &command.split(' ').collect::<Vec<_>>());
+        assert!(running.line().await.contains(&self.key));
+        running
+    }
+
+    async fn run(&self, command: &str) -> Value {
+        let command = format!("witness {command} --data supplier --output json");
+        serde_json::from_str(
+            &bowline(&self.site.path(""), &command.split(' ').collect::<Vec<_>>()).await.stdout,
+        )
+        .unwrap()
+    }
+
+    async fn alarms(&self) -> Vec<Value> {
+        self.run("status").await["alarms"].as_array().unwrap().clone()
+    }
+}
+
+pub(crate) fn settings(key: &str, address: &str) -> String {
+    let witnesses = json!([{ "key": key, "url": format!("http://{address}") }]);
+    format!("checkpoints: {}\n", json!({ "origin": ORIGIN, "interval_ms": 100, "witnesses": witnesses }))
+}
+
+pub(crate) fn admin(site: &TestSite, node: &Node) -> Person {
+    Person::with_key(site, node, ADMIN_KEY)
+}
+
+pub(crate) async fn log_keys(operator: &Person) -> Vec<String> {
+    until(async || operator.asks("checkpoints status").await["keys"] != json!([])).await;
+    serde_json::from_value(operator.asks("checkpoints status").await["keys"].take()).unwrap()
+}
+
+async fn save_policy(site: &TestSite, operator: &Person) {
+    site.write("policy", &operator.types("checkpoints policy").await.must(0).stdout);
+}
+
+pub(crate) async fn commit(node: &Node, author: &Author) {
+    author.grow(&node.api(), 2).await;
+    author.commit(&node.api(), None, None).await.json();
+}
+
+/// Exports the stream with a witnessed checkpoint, and returns that checkpoint as the verifier reports it.
+pub(crate) async fn witnessed(site: &TestSite, node: &Node, author: &Author) -> Value {
+    let operator = admin(site, node);
+    if !site.path("policy").exists() {
+        save_policy(site, &operator).await;
+    }
+    fs::remove_file(site.path("export")).ok();
+    operator.types(&format!("export --witnessed --out export {}", flags(author))).await.must(0);
+    operator.asks("verify export export --policy policy").await["checkpoint"].take()
+}
+
+async fn proofs_carry_a_checkpoint_that_cannot_be_stripped(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let archive = json!({ "destination": site.shared_folder("archive"), "interval_secs": 0 });
+    let shop = Shop::open_with(&site, "", &format!("{}archive: {archive}\n", supplier.settings())).await;
+    let (node, author, operator) = (&shop.node, &shop.author, admin(&site, &shop.node));
+    let _witness = supplier.start(node, author).await;
+    let order = shop.order().await;
+    let approval = shop.until_step(&order, "approval.started").await;
+    shop.decide(&approval, true).await;
+    shop.until_step(&order, "delivery.succeeded").await;
+    save_policy(&site, &operator).await;
+    let verify = async |kind: &str, text: String| {
+        site.write("file", text);
+        operator.types(&format!("verify {kind} file --policy policy")).await
+    };
+
+    for (kind, command) in
+        [("bundle", format!("prove {order}")), ("approval", format!("approvals proof {approval}"))]
+    {
+        let proof = async |option: &str| {
+            let name = format!("{kind}{option}");
+            shop.run(&format!("{command} --out {name} {option}").split_whitespace().collect::<Vec<_>>())
+                .await
+                .must(0);
+            fs::read_to_string(site.path(&name)).unwrap()
+        };
+        let (plain, genuine) = (proof("").await, proof("--witnessed").await);
+        assert!(
+            verify(kind, genuine.clone()).await.must(0).stdout.contains("cosigned by supplier.example/w1")
+        );
+        let evidence = serde_json::from_str::<Value>(&genuine).unwrap()["checkpoint"].take();
+        assert!(evidence.to_string().len() <= 2_000 * evidence["inclusions"].as_array().unwrap().len());
+        let cosignature = format!("{}\\n", evidence["note"].as_str().unwrap().lines().last().unwrap());
+        let hash = evidence["inclusions"][0]["path"][0].as_str().unwrap();
+        for (file, problem) in [
+            (plain, "checkpoint"),
+            (genuine.replace(&cosignature, ""), "quorum"),
+            (genuine.replace(hash, &format!("{}=", "A".repeat(43))), "not the one in the checkpoint"),
+        ] {
+            let rejected = verify(kind, file).await;
+            assert!(rejected.must(1).stderr.contains(problem), "{rejected:?}");
+        }
+    }
+
+    let commit = async || {
+        shop.append("note.added", json!({})).await;
+        author.commit(&node.api(), None, None).await.json();
+    };
+    commit().await;
+    let archival = format!("archive policy --keep 0s {}", flags(author));
+    until(async || operator.asks(&archival).await["ready_events"] != 0).await;
+    operator.asks("archive run").await;
+    operator.asks(&erase(author, "1")).await;
+    commit().await;
+    assert_eq!(witnessed(&site, node, author).await["witnesses"][0]["name"], "supplier.example/w1");
+    let export = fs::read_to_string(site.path("export")).unwrap();
+    let is_added = |line: &&str| line.starts_with(r#"{"checkpoint""#) || line.starts_with(r#"{"inclusion""#);
+    verify("export", export.lines().filter(|line| !is_added(line)).map(|line| format!("{line}\n")).collect())
+        .await
+        .must(1);
+    verify("export", node.api().get(&author.path("export", "")).await.text).await.must(1);
+    site.write(
+        "policy",
+        fs::read_to_string(site.path("policy"))
+            .unwrap()
+            .replace(&log_keys(&operator).await[0], &other_log_key()),
+    );
+    assert!(verify("export", export).await.must(1).stderr.contains("no trusted key"));
+    assert_eq!(supplier.alarms().await, [] as [Value; 0]);
+}
+
+pub(crate) fn other_log_key() -> String {
+    let key = bowline_ves::SecretKey::random().unwrap().public();
+    bowline_tlog::NoteKey::new(ORIGIN, bowline_tlog::KeyKind::Log, key).unwrap().to_string()
+}
+
+async fn an_outage_and_key_rotations_lose_nothing(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let node = site.node("data").config(&supplier.settings()).start().await;
+    let (author, operator) = (Author::known_to(&node.api()).await, admin(&site, &node));
+    commit(&node, &author).await;
+    until(async || operator.types("doctor --check checkpoints").await.stdout.contains("unreachable")).await;
+    until(async || node.api().get("/metrics").await.text.contains("bowline_checkpoint_witnesses_failing 1"))
+        .await;
+    let late = operator.types(&format!("export --witnessed --timeout 1 --out late {}", flags(&author))).await;
+    assert!(
+        late.code != Some(0) && late.stderr.contains("too few witnesses") && !site.path("late").exists(),
+        "{late:?}"
+    );
+
+    let witness = supplier.start(&node, &author).await;
+    let first = witnessed(&site, &node, &author).await;
+    for rotation in [
+        "checkpoints rotate-key",
+        "keys rotate-secrets",
+        "keys rotate-secrets --finish --yes",
+        "keys rotate-sequencer",
+    ] {
+        operator.asks(rotation).await;
+    }
+    commit(&node, &author).await;
+    assert!(witnessed(&site, &node, &author).await["size"].as_u64() > first["size"].as_u64());
+
+    drop(witness);
+    let _witness = supplier.start(&node, &author).await;
+    let keys = log_keys(&operator).await;
+    assert_eq!(operator.asks("checkpoints rotate-key --finish").await["keys"], json!([keys[1]]));
+    fs::rename(site.path("policy"), site.path("old-policy")).unwrap();
+    commit(&node, &author).await;
+    witnessed(&site, &node, &author).await;
+    operator.types("verify export export --policy old-policy").await.must(1);
+    assert_eq!(supplier.alarms().await, [] as [Value; 0]);
+}
+
+async fn the_log_survives_restores(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let spec = site.node("data").config(&supplier.settings());
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    let mut node = spec.start().await;
+    let author = Author::known_to(&node.api()).await;
+    commit(&node, &author).await;
+    let mut witness = supplier.start(&node, &author).await;
+    let mut size = witnessed(&site, &node, &author).await["size"].as_u64();
+    admin(&site, &node).asks(&format!("backup create --destination backups {database}")).await;
+
+    for (earlier, source) in ["the replaced store", "the node's copy", "the monitor"].into_iter().enumerate()
+    {
+        commit(&node, &author).await;
+        witnessed(&site, &node, &author).await;
+        assert_eq!(supplier.alarms().await.len(), earlier);
+        let operator = admin(&site, &node);
+        drop(witness);
+        stop(node).await;
+        if source != "the node's copy" {
+            fs::remove_dir_all(site.path("data/continuity")).unwrap();
+        }
+        if source != "the replaced store" {
+            site.start_unmigrated().await;
+            for name in ["bowline.db", "bowline.db-wal", "bowline.db-shm"] {
+                fs::remove_file(site.path("data").join(name)).ok();
+            }
+        }
+        operator.asks(&format!("backup restore --replace --destination backups {database}")).await;
+        node = spec.start().await;
+        let operator = admin(&site, &node);
+        if source == "the monitor" {
+            until(async || operator.types("doctor --check checkpoints").await.stdout.contains("has stopped"))
+                .await;
+            supplier.run("export --out entries").await;
+            operator.asks("checkpoints recover entries").await;
+        }
+        witness = supplier.start(&node, &author).await;
+        commit(&node, &author).await;
+        let is_reported =
+            |alarm: &Value| alarm["message"].as_str().unwrap().contains("lost its committed events 3 to");
+        until(async || supplier.alarms().await.get(earlier).is_some_and(is_reported)).await;
+        let alarms = supplier.alarms().await;
+        assert!(alarms.len() == earlier + 1 && alarms[earlier]["kind"] == "restore", "{source}: {alarms:?}");
+        supplier.run(&format!("accept {}", earlier + 1)).await;
+        let grown = witnessed(&site, &node, &author).await["size"].as_u64();
+        assert!(grown > size, "{source}");
+        size = grown;
+    }
+}
+
+async fn nodes_share_one_log(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let spec =
+        |name| site.node(name).env("BOWLINE_SECRETS_KEY", &"07".repeat(32)).config(&supplier.settings());
+    let mut first = spec("first").start().await;
+    let keys = log_keys(&admin(&site, &first)).await;
+    let (second, author) = (spec("second").start().await, Author::known_to(&first.api()).await);
+    let _witness = supplier.start(&second, &author).await;
+    commit(&first, &author).await;
+    commit(&second, &author).await;
+    witnessed(&site, &second, &author).await;
+    first.kill();
+    commit(&second, &author).await;
+    witnessed(&site, &second, &author).await;
+    assert_eq!(log_keys(&admin(&site, &second)).await, keys);
+    assert_eq!(supplier.alarms().await, [] as [Value; 0]);
+}
+
+async fn the_demo_catches_a_rewritten_history(site: Arc<TestSite>) {
+    let shown =
+        bowline(&site.path(""), &["demo", "--witness", "--data", "data", "--output", "json"]).await.json(0);
+    assert!(
+        shown["rewriting_caught"].as_str().unwrap().contains("quorum") && shown["alarm"]["kind"] == "fork",
+        "{shown}"
+    );
+    assert_eq!(
+        fs::read_dir(site.path("").join(shown["alarm"]["evidence"].as_str().unwrap())).unwrap().count(),
+        2
+    );
+}

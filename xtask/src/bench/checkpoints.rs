@@ -1,0 +1,98 @@
+//! `cargo xtask bench checkpoints`: what the checkpoint log costs ingest, and whether its cost grows with its size.
+//!
+//! Both nodes of the ingest comparison commit every second, so only the log differs between them.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::bars::{self, Judged};
+use super::load::{Generator, Shape};
+use super::node::{Launch, Node};
+use super::{ADMIN_API_KEY, Options, build, options_words, publish, report, scratch, timing};
+use crate::workspace::Workspace;
+
+const LOG: &str = "checkpoints: {origin: bench.example/log}\n";
+const COMMITTING: &str = "line: {commitments: {auto: all, age_secs: 1}}\n";
+const SHAPE: Shape = Shape { batch: 100, connections: 16, streams: 1, rate: None };
+/// The checkpoints of one measurement.
+const SAMPLES: u64 = 100;
+/// The tolerance for "the same" between two sizes.
+const GROWTH_PERCENT_MAX: f64 = 120.0;
+
+/// Measures and writes the report; `false` if a full run misses a target.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    ensure!(!options.is_comparison(), "`bench checkpoints` does not compare builds");
+    let (build, scratch) = (build(workspace, options)?, scratch()?);
+    let generator = Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(options) };
+    let start = |name: &str, settings: &str| {
+        let (folder, config) = (scratch.path().join(name), scratch.path().join(format!("{name}.yaml")));
+        fs::write(&config, settings)?;
+        Node::start(&Launch {
+            binary: &build.node,
+            folder: &folder,
+            api_key: ADMIN_API_KEY,
+            database_url: None,
+            config: Some(&config),
+            environment: &[],
+        })
+    };
+    let mut rates = [0.0; 2];
+    for pair in 0..options.pairs() {
+        for (side, log) in ["", LOG].into_iter().enumerate() {
+            let node = start(&format!("ingest-{pair}-{side}"), &format!("{COMMITTING}{log}"))?;
+            let load = generator.ingest(&node.url(), SHAPE)?;
+            ensure!(load.errors == 0, "{} requests failed", load.errors);
+            rates[side] += load.events_per_sec;
+            node.stop()?;
+        }
+    }
+    let large = if options.quick { 10_000 } else { 1_000_000 };
+    let node = start("growth", LOG)?;
+    generator.ingest_events(&node.url(), SHAPE, large + SAMPLES)?;
+    let [small_cost, large_cost] = [grow(&node, large / 10)?, grow(&node, large)?];
+    let growth = |what: &str, index: usize| {
+        let what = format!("{what} at {large} commitments, against {}", large / 10);
+        Judged::at_most(&what, 100.0 * large_cost[index] / small_cost[index], "%", GROWTH_PERCENT_MAX)
+    };
+    let judged = [
+        Judged::at_least("ingest with the log, against without", 100.0 * rates[1] / rates[0], "%", 97.0),
+        growth("processor time of a checkpoint", 0),
+        growth("memory", 1),
+    ];
+    let mut text = String::from("<!-- bench checkpoints begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench checkpoints{}`", options_words(options))?;
+    writeln!(text, "- Machine: {}\n", report::machine(scratch.path())?)?;
+    bars::write(&mut text, &judged)?;
+    publish(workspace, options, "checkpoints", &(text + "\n<!-- bench checkpoints end -->"))?;
+    Ok(bars::all_hold(&judged) || options.quick)
+}
+
+/// Commits single events up to `size`. Returns the milliseconds of processor time per further checkpoint, and the KiB of memory.
+fn grow(node: &Node, size: u64) -> Result<[f64; 2]> {
+    let client = node.client();
+    let get = |path: &str| Ok::<Value, anyhow::Error>(serde_json::from_str(&client.get(path)?)?);
+    let stream = get("/api/v1/ves/streams")?["data"][0].take();
+    let [tenant, store] = ["tenant_id", "store_id"].map(|name| stream[name].as_str().unwrap_or_default());
+    let logged = || get("/api/v1/checkpoints/status")?["size"].as_u64().context("the log has no size");
+    let commit = |number: u64| {
+        let range =
+            json!({"tenant_id": tenant, "store_id": store, "sequence_start": number, "sequence_end": number});
+        client.post("/api/v1/ves/commitments", range).map(drop)
+    };
+    (logged()? + 1..=size).try_for_each(commit)?;
+    let mut last = 0;
+    while last < size {
+        std::thread::sleep(Duration::from_secs(5));
+        ensure!(std::mem::replace(&mut last, logged()?) < last, "the log has stopped at {last} entries");
+    }
+    let before = node.cpu_ms()?;
+    for number in size + 1..=size + SAMPLES {
+        commit(number)?;
+        client.get(&format!("/api/v1/ves/export?tenant_id={tenant}&store_id={store}&from={number}&to={number}&checkpoint=signed"))?;
+    }
+    Ok([(node.cpu_ms()? - before) / SAMPLES as f64, node.memory_kib()? as f64])
+}
