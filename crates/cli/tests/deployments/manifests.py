@@ -27,7 +27,8 @@ def documents(text: str) -> list[Any]:
 def image(site: Site, name: str, entrypoint: list[str] | None = None, arguments: list[str] | None = None) -> Spec:
     """A custom entry point discards the image's arguments, in both Docker and Kubernetes."""
     command = (entrypoint or ENTRYPOINT) + (arguments or ([] if entrypoint else CMD))
-    env = variables(extract("Dockerfile", r"^ENV (.*)")) | {"PATH": extract("xtask/src/release/image.rs", r'"PATH=(.*?)"')}
+    env = variables(extract("Dockerfile", r"^ENV (.*)").replace(" ", "\n"))
+    env["PATH"] = extract("xtask/src/release/image.rs", r'"PATH=(.*?)"')
     spec = Spec(name, command, env, extract("Dockerfile", r"^WORKDIR (.*)"))
     spec.writable = {folder: site.volume(f"layer-{name}{folder}") for folder in [*OWNED_FOLDERS, "/tmp"]}
     target, link = map(Path, extract("Dockerfile", r"^RUN ln -s (.*)").split())
