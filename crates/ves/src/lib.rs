@@ -36,8 +36,6 @@ mod proof;
 mod receipt;
 mod rejection;
 mod sha256;
-#[cfg(target_arch = "x86_64")]
-mod sha_lanes;
 mod sign;
 mod signing;
 mod stateset_payload;

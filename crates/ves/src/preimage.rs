@@ -17,24 +17,16 @@ use crate::keys::AgentPublicKey;
 use crate::sha256::sha256_all;
 
 /// The state with which SHA-256 begins (FIPS 180-4 §5.3.3).
-pub(crate) const SHA256_INITIAL: [u32; 8] =
+const SHA256_INITIAL: [u32; 8] =
     [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
 /// The domain of an inner node.
-pub(crate) const NODE_DOMAIN: &[u8] = b"VES_NODE_V1";
+const NODE_DOMAIN: &[u8] = b"VES_NODE_V1";
 
 /// Nodes whose hashing overlaps; more of them gain nothing.
 const NODES_AT_ONCE: usize = 16;
 
-/// Hashes nodes with instructions that a processor may lack.
-#[cfg(target_arch = "x86_64")]
-type NodeHasher = fn(&[[Hash; 2]]) -> Option<Vec<Hash>>;
-
-/// For processors without SHA instructions, which `sha2` would use. The first one that the processor runs is taken.
-#[cfg(target_arch = "x86_64")]
-const X86_HASHERS: [NodeHasher; 2] = [crate::sha_lanes::with_avx512, crate::sha_lanes::with_avx2];
-
-/// Where a preimage's bytes go: into a hasher, or into a buffer that is hashed beside others.
+/// Where a preimage's bytes go: into a hasher, or into a buffer.
 pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -198,16 +190,6 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
 
 /// The [`node_hash`] of each pair, in less time than one by one.
 pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
-    #[cfg(target_arch = "x86_64")]
-    if !is_x86_feature_detected!("sha")
-        && let Some(hashes) = X86_HASHERS.iter().find_map(|hasher| hasher(pairs))
-    {
-        return hashes;
-    }
-    portable_node_hashes(pairs)
-}
-
-fn portable_node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     // Laying out, compressing and reading are separate loops: the processor overlaps compressions that wait for no store.
     let mut hashes = Vec::with_capacity(pairs.len());
     let mut blocks = [NodeBlocks::new(); NODES_AT_ONCE];
@@ -228,12 +210,12 @@ fn portable_node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
 
 /// A node's padded preimage. Trees and proofs are made of nothing else, so it goes through no hasher's buffer.
 #[derive(Clone, Copy)]
-pub(crate) struct NodeBlocks(pub(crate) [[u8; 64]; 2]);
+struct NodeBlocks([[u8; 64]; 2]);
 
 impl NodeBlocks {
     const LENGTH: usize = NODE_DOMAIN.len() + 64;
 
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         let mut blocks = [[0; 64]; 2];
         let bytes = blocks.as_flattened_mut();
         bytes[..NODE_DOMAIN.len()].copy_from_slice(NODE_DOMAIN);
@@ -252,7 +234,7 @@ impl NodeBlocks {
 
 /// The hash that a final state of SHA-256 stands for.
 #[inline]
-pub(crate) fn digest(state: &[u32; 8]) -> Hash {
+fn digest(state: &[u32; 8]) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(state.map(u32::to_be_bytes).as_flattened());
     Hash::new(hash)
@@ -384,11 +366,6 @@ mod tests {
             let pairs: Vec<[Hash; 2]> = pairs.into_iter().map(|pair| pair.map(Hash::new)).collect();
             let expected: Vec<Hash> = pairs.iter().map(|[left, right]| node_hash(left, right)).collect();
             prop_assert_eq!(&node_hashes(&pairs), &expected);
-            prop_assert_eq!(&portable_node_hashes(&pairs), &expected);
-            #[cfg(target_arch = "x86_64")]
-            for hashes in X86_HASHERS.iter().filter_map(|hasher| hasher(&pairs)) {
-                prop_assert_eq!(&hashes, &expected);
-            }
         }
     }
 }

@@ -16,10 +16,10 @@ use crate::hash::{Hash, Signature};
 use crate::keys::SecretKey;
 use crate::preimage::{event_signing_hash, event_signing_hashes, payload_plain_hash, payload_plain_hashes};
 use crate::rejection::Rejection;
-use crate::sha256::LANES;
 
-/// Bytes of the payloads that are hashed together. Each is copied twice for that: in its canonical form, and padded.
+/// Bytes of the payloads that are hashed together. Their canonical forms are all in memory at once.
 const PART_BYTES_MAX: usize = 64 << 10;
+const PART_DRAFTS_MAX: usize = 16;
 
 /// An event with a plain payload before it is hashed and signed.
 #[derive(Debug, Clone, PartialEq)]
@@ -120,10 +120,10 @@ fn next_part<P: Json>(
     drafts: &mut Peekable<impl Iterator<Item = Draft<P>>>,
 ) -> impl Iterator<Item = Draft<P>> {
     let mut bytes = 0;
-    (0..LANES).map_while(move |lane| {
+    (0..PART_DRAFTS_MAX).map_while(move |index| {
         drafts.next_if(|draft| {
             bytes += draft.payload.as_ref().len();
-            lane == 0 || bytes <= PART_BYTES_MAX
+            index == 0 || bytes <= PART_BYTES_MAX
         })
     })
 }
@@ -198,9 +198,10 @@ mod tests {
 
     #[test]
     fn a_part_is_limited_in_count_and_in_bytes() {
-        let lengths = [1; LANES + 2].into_iter().chain([PART_BYTES_MAX]).chain([PART_BYTES_MAX / 3; 3]);
+        let lengths =
+            [1; PART_DRAFTS_MAX + 2].into_iter().chain([PART_BYTES_MAX]).chain([PART_BYTES_MAX / 3; 3]);
         let mut drafts = lengths.map(draft).peekable();
-        assert_eq!([(); 6].map(|()| next_part(&mut drafts).count()), [LANES, 2, 1, 2, 1, 0]);
+        assert_eq!([(); 6].map(|()| next_part(&mut drafts).count()), [PART_DRAFTS_MAX, 2, 1, 2, 1, 0]);
     }
 
     #[test]

@@ -42,11 +42,6 @@ impl Guest<'_> {
         }
     }
 
-    /// Sets the remaining gas, after the host has spent some on a call of another guest.
-    pub fn set_gas(&mut self, gas: u64) {
-        self.gas = gas;
-    }
-
     /// A copy of a piece of the memory. It costs nothing: the caller charges for its length before.
     pub fn read(&self, pointer: u32, length: u32) -> Result<Vec<u8>, Trap> {
         self.view(pointer, length).map(<[u8]>::to_vec)
