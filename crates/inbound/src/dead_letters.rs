@@ -7,11 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_line::Handle;
 use bowline_runtime::{Check, Fact, Finding};
-use bowline_store::tables::postgres::refuse;
-use bowline_store::{Diagnostics, LetterReason, NewDeadLetter, Reader, StoreError};
+use bowline_store::sql::{decode, sql};
+use bowline_store::{Diagnostics, LetterReason, NewDeadLetter, StoreError};
 use bowline_types::EventId;
 use serde_json::json;
-use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::formats::Request;
@@ -19,8 +18,7 @@ use crate::source::Source;
 
 const KEPT_HEADERS: [&str; 5] = ["content-type", "ce-", "webhook-id", "svix-id", "x-github-"];
 
-/// Valid on both engines.
-const FAILING: &str = "SELECT substr(event_type, 9), count(*) FROM dead_letter_events
+const FAILING: &str = "SELECT substr(event_type, 9) AS source, count(*) AS letters FROM dead_letter_events
     WHERE event_type LIKE 'inbound:%' AND status <> 'resolved' GROUP BY event_type ORDER BY 2 DESC LIMIT 10";
 
 /// The names of sources, each with its number of dead letters.
@@ -62,21 +60,7 @@ pub(crate) async fn keep(
 }
 
 pub(crate) async fn failing(inspector: &dyn Diagnostics) -> Result<Failing, StoreError> {
-    match inspector.reader().await? {
-        Reader::Sqlite(file) => {
-            let rows = file.run(|connection| {
-                let mut select = connection.prepare(FAILING)?;
-                let rows: rusqlite::Result<_> =
-                    select.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect();
-                Ok(rows?)
-            });
-            rows.await
-        }
-        Reader::Postgres(mut server) => {
-            let connection: &mut PgConnection = &mut server;
-            sqlx::query_as(FAILING).fetch_all(connection).await.map_err(|error| refuse(&error))
-        }
-    }
+    decode(&sql(FAILING).inspect(inspector).await?, |row| Ok((row.get("source")?, row.get("letters")?)))
 }
 
 fn judge(failing: &Fact<Failing>) -> Finding {

@@ -1,14 +1,12 @@
-//! The census's table: a row for each event type of a stream, in native SQL on each engine.
+//! The census's table: a row for each event type of a stream.
+//!
+//! Each statement is written once, with a second text only where the engines' SQL differs.
 
-mod postgres;
-mod sqlite;
-
-use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
-use bowline_store::{
-    Diagnostics, Engine, Reader, StoreError, SubsystemMigrations, Tx, TxConnection, migrations,
-};
+use bowline_store::sql::{Failure, decode, dialects, only, sql};
+use bowline_store::{Diagnostics, Engine, StoreError, SubsystemMigrations, Tx, migrations};
 use bowline_types::StreamId;
+
+use crate::FOLLOWER;
 
 /// The migrations of the census.
 pub const MIGRATIONS: SubsystemMigrations =
@@ -42,12 +40,10 @@ impl Totals {
     /// # Errors
     /// The store's.
     pub async fn of(inspector: &dyn Diagnostics) -> Result<Self, StoreError> {
-        match inspector.reader().await? {
-            Reader::Sqlite(file) => file.run(|connection| sqlite::totals(connection)).await,
-            Reader::Postgres(mut server) => {
-                postgres::totals(&mut server).await.map_err(|error| refuse(&error))
-            }
-        }
+        let select = "SELECT (SELECT CAST(coalesce(sum(events), 0) AS bigint) FROM census) AS counted,
+             (SELECT CAST(coalesce(sum(sequence_number), 0) AS bigint) FROM follower_cursors WHERE follower = $1) AS projected";
+        let row = only(sql(select).bind(FOLLOWER).inspect(inspector).await?)?;
+        Ok(Self { counted: row.get("counted")?, projected: row.get("projected")? })
     }
 }
 
@@ -61,33 +57,38 @@ pub async fn page(
     after: String,
     limit: usize,
 ) -> Result<Vec<TypeCount>, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            store.with_reader(move |connection| sqlite::page(connection, stream, &after, limit)).await
-        }
-        Engine::Postgres(store) => {
-            postgres::page(store.connections()?, stream, &after, limit).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = "SELECT * FROM census WHERE tenant_id = $1 AND store_id = $2 AND event_type > $3 ORDER BY event_type LIMIT $4";
+    decode(&sql(select).bind_stream(stream).bind(after).bind(limit).read(engine).await?, |row| {
+        Ok(TypeCount {
+            event_type: row.get("event_type")?,
+            events: row.get("events")?,
+            first: row.get("first_sequence")?,
+            last: row.get("last_sequence")?,
+        })
+    })
 }
 
 /// Adds the counts of a page to a stream's rows.
 pub(crate) async fn add(tx: &mut Tx<'_>, stream: StreamId, counts: &[TypeCount]) -> Result<(), Failure> {
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::add(connection, stream, counts)?),
-        TxConnection::Postgres(connection) => {
-            let added = postgres::add(connection, stream, counts).await;
-            Ok(added.map_err(|error| refuse(&error))?)
-        }
-    }
+    let upsert = |rows: &str| {
+        format!(
+            "INSERT INTO census AS c (tenant_id, store_id, event_type, events, first_sequence, last_sequence) SELECT $1, $2, {rows}
+             WHERE true ON CONFLICT (tenant_id, store_id, event_type) DO UPDATE
+             SET events = c.events + excluded.events, last_sequence = excluded.last_sequence"
+        )
+    };
+    let upsert = dialects(
+        upsert("value, $4 ->> key, $5 ->> key, $6 ->> key FROM json_each($3)"),
+        upsert("* FROM unnest($3, $4, $5, $6)"),
+    );
+    let types: Vec<_> = counts.iter().map(|count| count.event_type.clone()).collect();
+    let column =
+        |value: fn(&TypeCount) -> u64| Vec::from_iter(counts.iter().map(|count| value(count).cast_signed()));
+    let upsert = upsert.bind_stream(stream).bind(types).bind(column(|count| count.events));
+    upsert.bind(column(|count| count.first)).bind(column(|count| count.last)).execute(tx).await.map(drop)
 }
 
 /// Removes every row.
 pub(crate) async fn clear(tx: &mut Tx<'_>) -> Result<(), Failure> {
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::clear(connection)?),
-        TxConnection::Postgres(connection) => {
-            Ok(postgres::clear(connection).await.map_err(|error| refuse(&error))?)
-        }
-    }
+    sql("DELETE FROM census").execute(tx).await.map(drop)
 }

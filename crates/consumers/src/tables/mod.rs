@@ -1,16 +1,14 @@
-//! The consumers' table: a row for each, with its cursor and the batch under way, in native SQL on each engine.
+//! The consumers' table: a row for each, with its cursor and the batch in flight.
 //!
 //! A batch is held by its token: a reader acknowledges it for as long as no other one has taken it over, whatever the clock
-//! says. Every write is one statement that names what it expects, so no two readers move a cursor at once.
+//! says. Every write is one statement that names what it expects, so no two readers move a cursor at once. Several processes
+//! share PostgreSQL, so there its clock alone says when a lease has run out.
 
-mod postgres;
 mod records;
-mod sqlite;
 
-use bowline_store::tables::postgres::refuse;
+use bowline_store::sql::{Dialect, Row, Statement, by_engine, decode, only, sql};
 use bowline_store::{
-    CursorRecord, Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations,
-    migrations, reading, writing,
+    CursorRecord, Diagnostics, Engine, EntityFilter, Snapshot, StoreError, SubsystemMigrations, migrations,
 };
 use bowline_types::{StreamId, TenantId, Timestamp};
 use uuid::Uuid;
@@ -24,47 +22,42 @@ pub use self::records::{
 pub const MIGRATIONS: SubsystemMigrations =
     SubsystemMigrations { subsystem: "consumers", migrations: migrations![45 "0045_consumers"] };
 
+const LIMIT_LOCK: i64 = i64::from_be_bytes(*b"consumer");
+
 /// A consumer.
-///
-/// # Errors
-/// The store's.
 pub async fn find(
     engine: &Engine,
     key: ConsumerKey,
     now: Timestamp,
 ) -> Result<Option<ConsumerRecord>, StoreError> {
-    reading!(engine, find(&key, now))
+    let select = select(now, |_| "c.tenant_id = $2 AND c.name = $3".to_owned());
+    Ok(decode(&with_key(select, &key).read(engine).await?, record)?.pop())
 }
 
 /// A tenant's consumers, ascending by name.
-///
-/// # Errors
-/// The store's.
 pub async fn list(
     engine: &Engine,
     tenant_id: TenantId,
     now: Timestamp,
 ) -> Result<Vec<ConsumerRecord>, StoreError> {
-    reading!(engine, list(tenant_id, now))
+    let select = select(now, |_| "c.tenant_id = $2 ORDER BY c.name".to_owned());
+    decode(&select.bind(tenant_id).read(engine).await?, record)
 }
 
 /// Consumers of a stream, `limit` at most: of one tenant, or of all.
-///
-/// # Errors
-/// The store's.
 pub(crate) async fn of_stream(
     engine: &Engine,
     stream: StreamId,
     owner: Option<TenantId>,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, StoreError> {
-    reading!(engine, of_stream(stream, owner, limit))
+    let condition = "c.stream_tenant_id = $2 AND c.store_id = $3 AND ($4 IS NULL OR c.tenant_id = $4)
+         ORDER BY c.tenant_id, c.name LIMIT $5";
+    let select = select(Timestamp::from_micros(0), |_| condition.to_owned());
+    decode(&select.bind_stream(stream).bind(owner).bind(limit).read(engine).await?, record)
 }
 
 /// The cursor of the stream's slowest consumer, which archival stays behind.
-///
-/// # Errors
-/// The store's.
 pub async fn lowest_cursor(engine: Engine, stream: StreamId) -> Result<Option<CursorRecord>, StoreError> {
     let consumers = of_stream(&engine, stream, None, usize::MAX).await?;
     Ok(consumers.into_iter().min_by_key(|consumer| consumer.acknowledged).map(|consumer| CursorRecord {
@@ -75,105 +68,219 @@ pub async fn lowest_cursor(engine: Engine, stream: StreamId) -> Result<Option<Cu
 }
 
 /// Makes a consumer, unless there is one of that name or the tenant has `per_tenant_max`.
-///
-/// # Errors
-/// The store's.
 pub async fn insert(engine: &Engine, new: NewConsumer, per_tenant_max: u64) -> Result<Insertion, StoreError> {
-    writing!(engine, insert(&new, per_tenant_max))
+    let count = "SELECT count(*) AS total, count(*) FILTER (WHERE name = $2) AS named FROM consumers WHERE tenant_id = $1";
+    let insert = "INSERT INTO consumers (tenant_id, name, stream_tenant_id, store_id, event_type, entity_type, entity_id,
+             acknowledged, created_at, moved_at)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $9)";
+    let entity = new.selection.entity.as_ref();
+    let insert =
+        with_key(sql(insert), &new.key).bind_stream(new.selection.stream).bind(new.selection.types_column());
+    let insert = insert
+        .bind(entity.map(|entity| &entity.entity_type))
+        .bind(entity.and_then(|entity| entity.entity_id.as_ref()));
+    let inserted = engine.transact(move |tx| {
+        Box::pin(async move {
+            // Two that are made at once would both find the last free place.
+            tx.lock(LIMIT_LOCK).await?;
+            let found = only(with_key(sql(count), &new.key).query(tx).await?)?;
+            if found.get::<u64>("named")? > 0 {
+                return Ok(Insertion::Exists);
+            }
+            if found.get::<u64>("total")? >= per_tenant_max {
+                return Ok(Insertion::TooMany);
+            }
+            insert.bind(new.acknowledged).bind(new.now).execute(tx).await.map(|_| Insertion::Written)
+        })
+    });
+    inserted.await
 }
 
 /// Deletes a consumer; `false` if there was none.
-///
-/// # Errors
-/// The store's.
 pub async fn delete(engine: &Engine, key: ConsumerKey) -> Result<bool, StoreError> {
-    writing!(engine, delete(&key))
+    Ok(with_key(sql("DELETE FROM consumers WHERE tenant_id = $1 AND name = $2"), &key).change(engine).await?
+        == 1)
 }
 
 /// Gives a reader the batch behind the cursor. None if the cursor moved since it was read, or another reader has a batch.
-///
-/// # Errors
-/// The store's.
 pub async fn claim(engine: &Engine, claim: Claim) -> Result<Option<Claimed>, StoreError> {
-    writing!(engine, claim(&claim))
+    let update = by_engine(|dialect| {
+        let (now, second) = clock(dialect, "$8");
+        format!(
+            "UPDATE consumers SET lease_token = $5, lease_secs = $6, batch_end = $7, deliveries = deliveries + 1,
+                 lease_until = {now} + $6 * {second}
+             WHERE tenant_id = $1 AND name = $2 AND created_at = $3 AND acknowledged = $4
+                 AND (lease_until IS NULL OR lease_until <= {now})
+             RETURNING deliveries, lease_until"
+        )
+    });
+    let update =
+        with_key(update, &claim.key).bind(claim.created_at).bind(claim.acknowledged).bind(claim.token);
+    let rows = update.bind(claim.lease_secs).bind(claim.last).bind(claim.now).write(engine).await?;
+    Ok(decode(&rows, |row| {
+        Ok(Claimed { deliveries: row.get("deliveries")?, until: row.get("lease_until")? })
+    })?
+    .pop())
 }
 
 /// Moves the cursor forward within the batch of that token, and renews the lease if the batch has more events. `false` if the
 /// token holds no batch with such an event, or the cursor is there already.
-///
-/// # Errors
-/// The store's.
 pub async fn acknowledge(engine: &Engine, step: CursorMove, token: Uuid) -> Result<bool, StoreError> {
-    writing!(engine, acknowledge(&step, token))
+    let update = by_engine(|dialect| {
+        let (now, second) = clock(dialect, "$5");
+        format!(
+            "UPDATE consumers SET acknowledged = $4, moved_at = $5,
+                 deliveries = CASE WHEN $4 < batch_end THEN 1 ELSE 0 END,
+                 lease_token = CASE WHEN $4 < batch_end THEN lease_token END,
+                 lease_secs = CASE WHEN $4 < batch_end THEN lease_secs END,
+                 lease_until = CASE WHEN $4 < batch_end THEN {now} + lease_secs * {second} END,
+                 batch_end = CASE WHEN $4 < batch_end THEN batch_end END
+             WHERE tenant_id = $1 AND name = $2 AND lease_token = $3 AND acknowledged < $4 AND batch_end >= $4"
+        )
+    });
+    Ok(with_key(update, &step.key).bind(token).bind(step.to).bind(step.now).change(engine).await? == 1)
 }
 
 /// Gives the batch of that token back; `false` if the token holds none.
-///
-/// # Errors
-/// The store's.
 pub async fn give_back(engine: &Engine, key: ConsumerKey, token: Uuid) -> Result<bool, StoreError> {
-    writing!(engine, give_back(&key, token))
+    let update =
+        "UPDATE consumers SET lease_token = NULL, lease_secs = NULL, lease_until = NULL, batch_end = NULL
+         WHERE tenant_id = $1 AND name = $2 AND lease_token = $3";
+    Ok(with_key(sql(update), &key).bind(token).change(engine).await? == 1)
 }
 
 /// Puts the cursor anywhere and takes the batch from its reader; `false` if there is no such consumer.
-///
-/// # Errors
-/// The store's.
 pub async fn reset(engine: &Engine, step: CursorMove) -> Result<bool, StoreError> {
-    writing!(engine, reset(&step))
+    let update = "UPDATE consumers SET acknowledged = $3, moved_at = $4, deliveries = 0, lease_token = NULL,
+             lease_secs = NULL, lease_until = NULL, batch_end = NULL
+         WHERE tenant_id = $1 AND name = $2";
+    Ok(with_key(sql(update), &step.key).bind(step.to).bind(step.now).change(engine).await? == 1)
 }
 
 /// Moves the cursor over events that the filters don't pass; `false` if it has moved since, or a batch is under way.
-///
-/// # Errors
-/// The store's.
-pub async fn pass(engine: &Engine, passage: Passage) -> Result<bool, StoreError> {
-    writing!(engine, pass(&passage))
+pub async fn pass(
+    engine: &Engine,
+    Passage { key, created_at, from, to, now }: Passage,
+) -> Result<bool, StoreError> {
+    let update = "UPDATE consumers SET acknowledged = $5, moved_at = $6
+         WHERE tenant_id = $1 AND name = $2 AND created_at = $3 AND acknowledged = $4 AND batch_end IS NULL";
+    Ok(with_key(sql(update), &key).bind(created_at).bind(from).bind(to).bind(now).change(engine).await? == 1)
 }
 
 /// Figures of all consumers.
-///
-/// # Errors
-/// The store's.
 pub async fn figures(engine: &Engine) -> Result<Figures, StoreError> {
-    reading!(engine, figures())
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT count(*) AS consumers, coalesce(max(lag), 0) AS lag_max, min(since) AS waiting_since FROM (
+                 SELECT {}(coalesce(n.current_sequence, 0) - c.acknowledged, 0) AS lag, {} AS since FROM {}) AS lags",
+            dialect.pick("max", "greatest"),
+            waiting_since(dialect),
+            tables(dialect)
+        )
+    });
+    let row = only(select.read(engine).await?)?;
+    Ok(Figures {
+        consumers: row.get("consumers")?,
+        lag_max: row.get("lag_max")?,
+        waiting_since: row.get("waiting_since")?,
+    })
 }
 
 /// Consumers whose cursor and next event are both older than `before`, `limit` at most; the one whose event has waited longest
 /// comes first.
-///
-/// # Errors
-/// The store's.
 pub async fn standing(
     inspector: &dyn Diagnostics,
     before: Timestamp,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, StoreError> {
-    match inspector.reader().await? {
-        Reader::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::standing(connection, before, limit)?)).await
-        }
-        Reader::Postgres(mut server) => {
-            postgres::standing(&mut server, before, limit).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = select(before, |dialect| {
+        format!(
+            "c.moved_at <= $1 AND {} <= $1 ORDER BY waiting_since, c.tenant_id, c.name LIMIT $2",
+            waiting_since(dialect)
+        )
+    });
+    decode(&select.bind(limit).inspect(inspector).await?, record)
 }
 
 /// Consumers whose cursor or batch is not within their stream, `limit` at most; of one stream, or of all.
-///
-/// # Errors
-/// The store's.
 pub async fn misplaced(
     snapshot: &mut dyn Snapshot,
     of: Option<StreamId>,
     limit: usize,
 ) -> Result<Vec<ConsumerRecord>, StoreError> {
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::misplaced(connection, of, limit)?)).await
+    let condition = "(c.acknowledged > coalesce(n.current_sequence, 0) OR c.batch_end <= c.acknowledged
+             OR c.batch_end > coalesce(n.current_sequence, 0))
+         AND ($2 IS NULL OR (c.stream_tenant_id = $2 AND c.store_id = $3))
+         ORDER BY c.tenant_id, c.name LIMIT $4";
+    let select = select(Timestamp::from_micros(0), |_| condition.to_owned());
+    let select = select.bind(of.map(|stream| stream.tenant_id)).bind(of.map(|stream| stream.store_id));
+    decode(&select.bind(limit).read_in(snapshot).await?, record)
+}
+
+fn with_key(statement: Statement, key: &ConsumerKey) -> Statement {
+    statement.bind(key.tenant_id).bind(&key.name)
+}
+
+/// The present time, and one second. SQLite takes the caller's time from a parameter.
+fn clock(dialect: Dialect, parameter: &str) -> (&str, &str) {
+    dialect.pick((parameter, "1000000"), ("clock_timestamp()", "interval '1 second'"))
+}
+
+/// The time of the first local event behind a cursor. On SQLite, a position is a stream's number times 2^40 plus a sequence number.
+fn waiting_since(dialect: Dialect) -> &'static str {
+    dialect.pick(
+        "(SELECT e.sequenced_at FROM ves_events e
+         WHERE e.position > s.stream_no * 1099511627776 + c.acknowledged AND e.position < (s.stream_no + 1) * 1099511627776
+         ORDER BY e.position LIMIT 1)",
+        "(SELECT e.sequenced_at FROM ves_events e WHERE e.tenant_id = c.stream_tenant_id
+         AND e.store_id = c.store_id AND e.sequence_number > c.acknowledged ORDER BY e.sequence_number LIMIT 1)",
+    )
+}
+
+fn tables(dialect: Dialect) -> &'static str {
+    dialect.pick(
+        "consumers c LEFT JOIN streams s ON s.tenant_id = c.stream_tenant_id AND s.store_id = c.store_id
+         LEFT JOIN sequence_counters n ON n.stream_no = s.stream_no",
+        "consumers c LEFT JOIN sequence_counters n ON n.tenant_id = c.stream_tenant_id AND n.store_id = c.store_id",
+    )
+}
+
+/// Consumers as [`record`] reads them; `$1` is `now`.
+fn select(now: Timestamp, condition: impl Fn(Dialect) -> String) -> Statement {
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT c.*, coalesce(c.lease_until > {}, false) AS is_held, coalesce(n.current_sequence, 0) AS head,
+                 {} AS waiting_since FROM {} WHERE {}",
+            clock(dialect, "$1").0,
+            waiting_since(dialect),
+            tables(dialect),
+            condition(dialect)
+        )
+    });
+    select.bind(now)
+}
+
+fn record(row: &Row) -> Result<ConsumerRecord, StoreError> {
+    let (entity_type, entity_id) = (row.get::<Option<_>>("entity_type")?, row.get("entity_id")?);
+    let batch = match (row.get("batch_end")?, row.get("lease_until")?) {
+        (Some(last), Some(until)) => {
+            Some(BatchRecord { token: row.get("lease_token")?, last, until, is_held: row.get("is_held")? })
         }
-        SnapshotConnection::Postgres(connection) => {
-            postgres::misplaced(connection, of, limit).await.map_err(|error| refuse(&error))
-        }
-    }
+        _ => None,
+    };
+    Ok(ConsumerRecord {
+        key: ConsumerKey { tenant_id: row.get("tenant_id")?, name: row.get("name")? },
+        selection: Selection {
+            stream: StreamId::new(row.get("stream_tenant_id")?, row.get("store_id")?),
+            event_types: Selection::types_of(row.get("event_type")?),
+            entity: entity_type.map(|entity_type| EntityFilter { entity_type, entity_id }),
+        },
+        acknowledged: row.get("acknowledged")?,
+        created_at: row.get("created_at")?,
+        moved_at: row.get("moved_at")?,
+        deliveries: row.get("deliveries")?,
+        batch,
+        head: row.get("head")?,
+        waiting_since: row.get("waiting_since")?,
+    })
 }

@@ -1,6 +1,6 @@
 //! Consumers as they are kept, in words of the line rather than of a database.
 //!
-//! Both engines convert their rows to these records, and decide nothing on the way.
+//! Rows become these records without any decision on the way.
 
 use bowline_store::{EntityFilter, ReadQuery};
 use bowline_types::{StreamId, TenantId, Timestamp};

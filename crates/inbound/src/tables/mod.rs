@@ -1,14 +1,12 @@
-//! The table of sources, in native SQL on each engine.
+//! The table of sources.
 //!
 //! Nothing is cached, so a changed or deleted source takes effect at once in every process.
-
-mod postgres;
-mod sqlite;
 
 use bowline_runtime::RotatingKey;
 use bowline_store::features::{self, Feature};
 use bowline_store::sealed_columns::{SealedColumn, Statements};
-use bowline_store::{Engine, Migration, StoreError, migrations, reading, writing};
+use bowline_store::sql::{decode, sql};
+use bowline_store::{Engine, Migration, StoreError, migrations};
 use bowline_types::TenantId;
 
 use crate::source::Source;
@@ -17,6 +15,8 @@ pub(crate) const MIGRATIONS: &[Migration] = migrations![77 "0077_inbound_sources
 
 /// The maximum number of sources per organization.
 pub(crate) const SOURCES_MAX: i64 = 100;
+/// Keeps concurrent inserts within that limit.
+const LIMIT_LOCK: i64 = i64::from_be_bytes(*b"inbounds");
 
 /// The shared keys, for a rotation of the secrets key.
 pub(crate) fn sealed_keys(key: RotatingKey) -> SealedColumn {
@@ -43,16 +43,38 @@ pub(crate) async fn list(
     tenant_id: TenantId,
     name: Option<String>,
 ) -> Result<Vec<Source>, StoreError> {
-    reading!(engine, list(tenant_id, name.as_deref()))
+    let select =
+        sql("SELECT * FROM inbound_sources WHERE tenant_id = $1 AND name = coalesce($2, name) ORDER BY name");
+    decode(&select.bind(tenant_id).bind(name).read(engine).await?, |row| {
+        Ok(Source {
+            stream: row.stream()?,
+            name: row.get("name")?,
+            format: row.get("format")?,
+            sealed_key: row.get("sealed_key")?,
+        })
+    })
 }
 
 /// Creates or replaces a source; `false` if the tenant has [`SOURCES_MAX`] others.
 pub(crate) async fn put(engine: &Engine, source: Source) -> Result<bool, StoreError> {
     features::require(engine, Feature::INBOUND_SOURCES).await?;
-    writing!(engine, put(&source))
+    let upsert = "INSERT INTO inbound_sources (tenant_id, store_id, name, format, sealed_key)
+         SELECT $1, $2, $3, $4, $5 WHERE (SELECT count(*) FROM inbound_sources WHERE tenant_id = $1 AND name <> $3) < $6
+         ON CONFLICT (tenant_id, name) DO UPDATE
+         SET store_id = excluded.store_id, format = excluded.format, sealed_key = excluded.sealed_key";
+    let Source { stream, name, format, sealed_key } = source;
+    let upsert = sql(upsert).bind_stream(stream).bind(name).bind(format).bind(sealed_key).bind(SOURCES_MAX);
+    let changed = engine.transact(move |tx| {
+        Box::pin(async move {
+            tx.lock(LIMIT_LOCK).await?;
+            upsert.execute(tx).await
+        })
+    });
+    Ok(changed.await? > 0)
 }
 
 /// Deletes a source; `false` if there was none.
 pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: String) -> Result<bool, StoreError> {
-    writing!(engine, delete(tenant_id, &name))
+    let delete = sql("DELETE FROM inbound_sources WHERE tenant_id = $1 AND name = $2");
+    Ok(delete.bind(tenant_id).bind(name).change(engine).await? > 0)
 }

@@ -8,12 +8,13 @@ mod row;
 
 use std::borrow::Cow;
 
+use bowline_types::StreamId;
 use sqlx::{AssertSqlSafe, PgConnection, PgExecutor};
 
 pub use self::parameter::{Parameter, ToParameter};
-pub use self::row::{Cell, FromCell, Row};
+pub use self::row::{Cell, FromCell, Row, only};
 use crate::postgres::error::refuse;
-use crate::sqlite::pool::Failure;
+pub use crate::sqlite::pool::Failure;
 use crate::{Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection};
 
 /// A statement with its parameters.
@@ -31,9 +32,53 @@ pub fn sql(text: impl Into<Cow<'static, str>>) -> Statement {
     Statement { sqlite: text.into(), postgres: None, parameters: Vec::new() }
 }
 
-/// A statement with a text for each engine. Both take the same parameters and return the same columns.
+/// A statement with a text for each engine. Both get the same parameters, need not use all, and return the same columns.
 pub fn dialects(sqlite: impl Into<Cow<'static, str>>, postgres: impl Into<Cow<'static, str>>) -> Statement {
     Statement { postgres: Some(postgres.into()), ..sql(sqlite) }
+}
+
+/// A statement whose texts differ in a few fragments.
+pub fn by_engine(text: impl Fn(Dialect) -> String) -> Statement {
+    dialects(text(Dialect::Sqlite), text(Dialect::Postgres))
+}
+
+/// The engine that a text is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// SQLite.
+    Sqlite,
+    /// PostgreSQL.
+    Postgres,
+}
+
+impl Dialect {
+    /// This engine's fragment.
+    pub fn pick<T>(self, sqlite: T, postgres: T) -> T {
+        if self == Self::Sqlite { sqlite } else { postgres }
+    }
+}
+
+impl Tx<'_> {
+    /// The engine's SQL.
+    pub fn dialect(&mut self) -> Dialect {
+        if matches!(self.connection(), TxConnection::Sqlite(_)) { Dialect::Sqlite } else { Dialect::Postgres }
+    }
+
+    /// Excludes other transactions with this key until this one ends. SQLite has only one writer anyway.
+    pub async fn lock(&mut self, key: i64) -> Result<(), Failure> {
+        if self.dialect() == Dialect::Postgres {
+            sql("SELECT pg_advisory_xact_lock($1)").bind(key).execute(self).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Decodes each row.
+pub fn decode<T>(
+    rows: &[Row],
+    record: impl FnMut(&Row) -> Result<T, StoreError>,
+) -> Result<Vec<T>, StoreError> {
+    rows.iter().map(record).collect()
 }
 
 impl Statement {
@@ -41,6 +86,11 @@ impl Statement {
     pub fn bind(mut self, value: impl ToParameter) -> Self {
         self.parameters.push(value.to_parameter());
         self
+    }
+
+    /// Adds a stream's tenant and store as the next two parameters.
+    pub fn bind_stream(self, stream: StreamId) -> Self {
+        self.bind(stream.tenant_id).bind(stream.store_id)
     }
 
     /// Reads rows outside a transaction.
@@ -61,6 +111,11 @@ impl Statement {
     /// Runs the statement in a transaction of its own, and returns its rows.
     pub async fn write(self, engine: &Engine) -> Result<Vec<Row>, StoreError> {
         engine.transact(move |tx| Box::pin(self.query(tx))).await
+    }
+
+    /// Runs the statement in a transaction of its own, and returns the number of rows that it changed.
+    pub async fn change(self, engine: &Engine) -> Result<u64, StoreError> {
+        engine.transact(move |tx| Box::pin(self.execute(tx))).await
     }
 
     /// Runs the statement in a transaction, and returns its rows.
@@ -107,7 +162,7 @@ impl Statement {
 
     fn on_sqlite(self, connection: &rusqlite::Connection) -> rusqlite::Result<Vec<Row>> {
         let mut statement = connection.prepare_cached(&numbered(&self.sqlite))?;
-        // A parameter that only PostgreSQL's text uses comes last.
+        // SQLite rejects parameters beyond the last one that its text uses.
         let count = statement.parameter_count();
         let values = self.parameters.into_iter().take(count).map(Parameter::into_sqlite);
         row::from_sqlite(statement.query(rusqlite::params_from_iter(values))?)

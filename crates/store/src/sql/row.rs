@@ -16,6 +16,11 @@ use uuid::Uuid;
 
 use crate::StoreError;
 
+/// The row of an aggregate, or of another statement that always returns one.
+pub fn only(rows: Vec<Row>) -> Result<Row, StoreError> {
+    rows.into_iter().next().ok_or_else(|| StoreError::Internal("a statement returned no row".to_owned()))
+}
+
 /// One row of a result.
 #[derive(Debug, Clone)]
 pub struct Row {
@@ -72,10 +77,15 @@ decoders! {
     f64 => Cell::Real(value) => Some(*value);
     String => Cell::Text(text) => Some(text.clone());
     Vec<u8> => Cell::Blob(bytes) => Some(bytes.clone());
-    [u8; 32] => Cell::Blob(bytes) => bytes.as_slice().try_into().ok();
     Hash => Cell::Blob(bytes) => bytes.as_slice().try_into().ok().map(Self::new);
     Uuid, TenantId, StoreId, EventId, AgentId, BatchId, SchemaId, LetterId
         => Cell::Blob(bytes) => bytes.as_slice().try_into().ok().map(Self::from_bytes);
+}
+
+impl<const N: usize> FromCell for [u8; N] {
+    fn from_cell(cell: &Cell) -> Option<Self> {
+        if let Cell::Blob(bytes) = cell { bytes.as_slice().try_into().ok() } else { None }
+    }
 }
 
 impl<T: FromCell> FromCell for Option<T> {
