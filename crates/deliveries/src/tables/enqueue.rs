@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use bowline_store::sql::{Failure, dialects, sql};
 use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Tx, TxConnection};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
@@ -184,12 +184,20 @@ pub async fn cancel_waiting(
 /// # Errors
 /// The store's.
 pub async fn forget_breaker(tx: &mut Tx<'_>, key: &BreakerKey) -> Result<(), Failure> {
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::breakers::forget(connection, key)?,
-        TxConnection::Postgres(connection) => {
-            postgres::breakers::forget(connection, key).await.map_err(refused)?;
+    let delete = match key {
+        BreakerKey::Owner(owner) => {
+            // SQLite keeps this ID as text.
+            let delete = dialects(
+                "DELETE FROM circuit_breaker_state WHERE trigger_id = $1 AND owner_kind = $2",
+                "DELETE FROM circuit_breaker_state WHERE trigger_id = $1::uuid AND owner_kind = $2",
+            );
+            delete.bind(owner.id.to_string()).bind(owner.kind.to_string())
         }
-    }
+        BreakerKey::Destination(name) => {
+            sql("DELETE FROM destination_breakers WHERE destination = $1").bind(name)
+        }
+    };
+    delete.execute(tx).await?;
     tx.raise(BREAKERS);
     Ok(())
 }

@@ -8,6 +8,7 @@ mod breaking;
 pub mod control;
 mod enqueue;
 mod facts;
+mod jobs;
 mod lanes;
 pub mod ordering;
 pub(crate) mod partial_emails;
@@ -15,6 +16,7 @@ pub(crate) mod postgres;
 mod queueing;
 mod records;
 pub(crate) mod sqlite;
+mod surveys;
 pub mod traces;
 
 use std::fmt::Debug;
@@ -70,10 +72,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
 
 /// The jobs' tables in that database.
 pub fn open(engine: &Engine) -> Arc<dyn JobStore> {
-    match engine {
-        Engine::Sqlite(store) => Arc::new(sqlite::SqliteJobs(store.clone())),
-        Engine::Postgres(store) => Arc::new(postgres::PostgresJobs(store.clone())),
-    }
+    Arc::new(jobs::Jobs(engine.clone()))
 }
 
 /// Where jobs live.

@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use bowline_store::sql::{Failure, decode, sql};
 use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Engine, StoreError, Tx, TxConnection};
 use bowline_types::Timestamp;
 use uuid::Uuid;
@@ -56,14 +56,23 @@ pub async fn insert(
             ordered.push((job, *key));
         }
     }
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::ordering::append(connection, &ordered, now)?,
-        TxConnection::Postgres(connection) => {
-            postgres::ordering::append(connection, &ordered, now).await.map_err(refused)?
-        }
-    }
+    append(tx, &ordered, now).await?;
     tx.raise(JOBS);
     Ok(())
+}
+
+/// Puts jobs at the ends of their queues, and holds those that have a predecessor.
+pub(super) async fn append(
+    tx: &mut Tx<'_>,
+    jobs: &[(&NewJob, OrderingKey)],
+    now: Timestamp,
+) -> Result<(), Failure> {
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => Ok(sqlite::ordering::append(connection, jobs, now)?),
+        TxConnection::Postgres(connection) => {
+            postgres::ordering::append(connection, jobs, now).await.map_err(refused)
+        }
+    }
 }
 
 /// Releases the successors of those of `jobs` that have ended. Writes nothing if none of them is ordered.
@@ -110,15 +119,11 @@ pub async fn advance(engine: &Engine, jobs: Vec<Uuid>, now: Timestamp) -> Result
 /// # Errors
 /// As for [`advance`].
 pub async fn sweep(engine: &Engine, after: Uuid, now: Timestamp) -> Result<Uuid, StoreError> {
-    let limit = i64::from(SWEEP_ROWS_MAX);
-    let page = match engine {
-        Engine::Sqlite(store) => {
-            store.with_reader(move |connection| Ok(sqlite::ordering::page(connection, after, limit)?)).await?
-        }
-        Engine::Postgres(store) => postgres::ordering::page(store.connections()?, after, limit)
-            .await
-            .map_err(|error| refuse(&error))?,
-    };
+    let select = sql(format!(
+        "SELECT o.job_id, NOT {UNFINISHED} AS has_ended FROM job_order o WHERE o.job_id > $1 ORDER BY o.job_id LIMIT $2"
+    ));
+    let rows = select.bind(after).bind(SWEEP_ROWS_MAX).read(engine).await?;
+    let page: Vec<(Uuid, bool)> = decode(&rows, |row| Ok((row.get("job_id")?, row.get("has_ended")?)))?;
     let ended = page.iter().filter(|(_, has_ended)| *has_ended).map(|(job_id, _)| *job_id).collect();
     advance(engine, ended, now).await?;
     Ok(page.get(usize::from(SWEEP_ROWS_MAX) - 1).map_or(Uuid::nil(), |(job_id, _)| *job_id))

@@ -5,12 +5,11 @@
 use std::collections::HashMap;
 
 use bowline_runtime::TraceContext;
+use bowline_store::sql::{Dialect, by_engine, sql};
 use bowline_store::tables::postgres::{Pool, refuse};
-use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Engine, StoreError, TxConnection};
+use bowline_store::{Engine, StoreError};
 use bowline_types::{EventId, TenantId, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _};
-use sqlx::PgConnection;
 use uuid::Uuid;
 
 /// Rows that are deleted at a time.
@@ -27,56 +26,31 @@ pub(crate) async fn keep(
     context: TraceContext,
     now: Timestamp,
 ) -> Result<(), StoreError> {
+    const ONE: &str = "INSERT OR IGNORE INTO event_traces (tenant_id, event_id, traceparent, created_at) VALUES ($1, $2, $3, $4)";
+    const ALL: &str = "INSERT INTO event_traces (tenant_id, event_id, traceparent, created_at)
+         SELECT $1, e.id, $3, $4 FROM UNNEST($2::uuid[]) AS e (id) ORDER BY e.id ON CONFLICT DO NOTHING";
     engine.check_room()?;
     let context = context.to_string();
-    engine
-        .transact(move |tx| {
-            Box::pin(async move {
-                match tx.connection() {
-                    TxConnection::Sqlite(connection) => {
-                        Ok::<_, Failure>(keep_in_file(connection, tenant_id, &events, &context, now)?)
-                    }
-                    TxConnection::Postgres(connection) => {
-                        let kept = keep_in_server(connection, tenant_id, &events, &context, now).await;
-                        Ok(kept.map_err(|error| refuse(&error))?)
-                    }
-                }
-            })
-        })
-        .await
-}
-
-fn keep_in_file(
-    connection: &Connection,
-    tenant_id: TenantId,
-    events: &[EventId],
-    context: &str,
-    now: Timestamp,
-) -> rusqlite::Result<()> {
-    let mut insert = connection.prepare_cached(
-        "INSERT OR IGNORE INTO event_traces (tenant_id, event_id, traceparent, created_at) VALUES (?1, ?2, ?3, ?4)",
-    )?;
-    for event_id in events {
-        insert.execute((tenant_id.as_bytes(), event_id.as_bytes(), context, now.micros()))?;
-    }
-    Ok(())
-}
-
-async fn keep_in_server(
-    connection: &mut PgConnection,
-    tenant_id: TenantId,
-    events: &[EventId],
-    context: &str,
-    now: Timestamp,
-) -> sqlx::Result<()> {
-    let insert = sqlx::query(
-        "INSERT INTO event_traces (tenant_id, event_id, traceparent, created_at)
-         SELECT $1, e.id, $3, $4 FROM UNNEST($2::uuid[]) AS e (id) ORDER BY e.id ON CONFLICT DO NOTHING",
-    );
     let ids: Vec<Uuid> = events.iter().map(|event_id| event_id.uuid()).collect();
-    let insert = insert.bind(tenant_id.uuid()).bind(ids).bind(context).bind(now.to_chrono());
-    insert.execute(connection).await?;
-    Ok(())
+    let kept = engine.transact(move |tx| {
+        Box::pin(async move {
+            if tx.dialect() == Dialect::Postgres {
+                return sql(ALL)
+                    .bind(tenant_id)
+                    .bind(ids)
+                    .bind(context)
+                    .bind(now)
+                    .execute(tx)
+                    .await
+                    .map(drop);
+            }
+            for id in ids {
+                sql(ONE).bind(tenant_id).bind(id).bind(&context).bind(now).execute(tx).await?;
+            }
+            Ok(())
+        })
+    });
+    kept.await
 }
 
 /// The contexts of those of the events that came in a trace.
@@ -134,27 +108,12 @@ async fn find_in_server(pool: &Pool, events: Vec<(TenantId, EventId)>) -> sqlx::
 /// # Errors
 /// The store's.
 pub(crate) async fn forget(engine: &Engine, before: Timestamp) -> Result<(), StoreError> {
-    engine
-        .transact(move |tx| {
-            Box::pin(async move {
-                match tx.connection() {
-                    TxConnection::Sqlite(connection) => {
-                        let delete = "DELETE FROM event_traces WHERE (tenant_id, event_id) IN (
-                             SELECT tenant_id, event_id FROM event_traces WHERE created_at < ?1 ORDER BY created_at LIMIT ?2)";
-                        connection.execute(delete, (before.micros(), FORGOTTEN_AT_ONCE))?;
-                    }
-                    TxConnection::Postgres(connection) => {
-                        let delete = sqlx::query(
-                            "DELETE FROM event_traces WHERE (tenant_id, event_id) IN (
-                                 SELECT tenant_id, event_id FROM event_traces WHERE created_at < $1
-                                 ORDER BY created_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
-                        );
-                        let delete = delete.bind(before.to_chrono()).bind(FORGOTTEN_AT_ONCE);
-                        delete.execute(connection).await.map_err(|error| refuse(&error))?;
-                    }
-                }
-                Ok::<_, Failure>(())
-            })
-        })
-        .await
+    let delete = by_engine(|dialect| {
+        format!(
+            "DELETE FROM event_traces WHERE (tenant_id, event_id) IN (
+                 SELECT tenant_id, event_id FROM event_traces WHERE created_at < $1 ORDER BY created_at LIMIT $2{})",
+            dialect.pick("", " FOR UPDATE SKIP LOCKED")
+        )
+    });
+    delete.bind(before).bind(FORGOTTEN_AT_ONCE).change(engine).await.map(drop)
 }

@@ -361,10 +361,3 @@ pub(crate) async fn reset(pool: &Pool, changes: &Changes, key: &BreakerKey) -> s
     changes.observe(BREAKERS, epoch(&mut connection).await?);
     Ok(true)
 }
-
-/// Forgets an owner's breaker.
-pub(crate) async fn forget(connection: &mut PgConnection, key: &BreakerKey) -> sqlx::Result<()> {
-    let (table, (kind, key)) = (Table::of(key), texts(key));
-    let sql = format!("DELETE FROM {} WHERE {}", table.name(), table.is());
-    sqlx::query(AssertSqlSafe(sql)).bind(kind).bind(key).execute(connection).await.map(drop)
-}

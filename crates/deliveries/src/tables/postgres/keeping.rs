@@ -5,17 +5,17 @@
 use std::collections::HashSet;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{Pool, bump, moment, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, bump, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
-use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Row};
 use uuid::Uuid;
 
 use super::claims::{STATE_BY_ID, ready_what_is_due, wake};
-use super::rows::{JOB_COLUMNS, attempt, filtered, fits, job, kind};
+use super::rows::{JOB_COLUMNS, attempt, filtered, fits, job};
 use crate::JobOwner;
 use crate::tables::postgres::insert::Tags;
 use crate::tables::queueing::{COUNTED_MAX, ENDED, RELEASED_MAX, in_order_of_claims, redelivered};
+use crate::tables::surveys::counted;
 use crate::tables::{ATTEMPTS_SHOWN_MAX, AttemptRecord, BreakerKey, JOBS, JobFilter, JobRecord, QueueDepth};
 
 pub(crate) async fn hand_over(
@@ -99,48 +99,11 @@ pub(crate) async fn release(
     Ok(released)
 }
 
-pub(crate) async fn handed(
-    pool: &Pool,
-    before: Timestamp,
-    after: Option<(Timestamp, Uuid)>,
-    limit: usize,
-) -> sqlx::Result<Vec<(Timestamp, Uuid)>> {
-    let (handed_at, job_id) = after.unwrap_or((Timestamp::from_micros(0), Uuid::nil()));
-    let rows = sqlx::query(
-        "SELECT handed_at, job_id FROM action_jobs WHERE state = 'waiting' AND handed_over
-         AND handed_at < $1 AND (handed_at, job_id) > ($2, $3) ORDER BY handed_at, job_id LIMIT $4",
-    )
-    .bind(before.to_chrono())
-    .bind(handed_at.to_chrono())
-    .bind(job_id)
-    .bind(signed(limit as u64))
-    .fetch_all(pool)
-    .await?;
-    rows.iter().map(|row| Ok((moment(row, "handed_at")?, row.try_get("job_id")?))).collect()
-}
-
 pub(crate) async fn still_handed(pool: &Pool, jobs: &[Uuid]) -> sqlx::Result<Vec<Uuid>> {
     let sql = format!(
         "SELECT job_id FROM action_jobs WHERE job_id = ANY($1) AND {STATE_BY_ID} = 'waiting' AND handed_over"
     );
     sqlx::query_scalar(AssertSqlSafe(sql)).bind(jobs).fetch_all(pool).await
-}
-
-/// A count of jobs, up to a limit, in the order of an index.
-///
-/// With that order and a limit that the planner can't read, it walks the index, which marks the entries of jobs that have moved
-/// on. A bitmap of the index would visit all of their rows again at each count, until the next vacuum.
-fn counted(condition: &str, order: &str) -> String {
-    format!(
-        "(SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE {condition}
-                                ORDER BY {order} LIMIT (SELECT {COUNTED_MAX})) AS counted)"
-    )
-}
-
-/// How many jobs wait.
-pub(crate) async fn waiting(pool: &Pool) -> sqlx::Result<u64> {
-    let sql = format!("SELECT {} AS jobs", counted("state = 'waiting'", "ready, due_at"));
-    unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(pool).await?, "jobs")
 }
 
 pub(crate) async fn depth(pool: &Pool, changes: &Changes, now: Timestamp) -> sqlx::Result<QueueDepth> {
@@ -179,36 +142,6 @@ pub(crate) async fn depth(pool: &Pool, changes: &Changes, now: Timestamp) -> sql
         dead: unsigned(&row, "dead")?,
         oldest_due_at: row.try_get::<Option<_>, _>("oldest_due_at")?.map(Timestamp::from_chrono),
     })
-}
-
-/// A tenant's own figures.
-pub(crate) async fn depth_of(pool: &Pool, tenant_id: TenantId, now: Timestamp) -> sqlx::Result<QueueDepth> {
-    let sql = format!(
-        "SELECT count(*) AS waiting, count(*) FILTER (WHERE due_at <= $2) AS due,
-             min(due_at) FILTER (WHERE due_at <= $2) AS oldest_due_at,
-             (SELECT count(*) FROM action_jobs WHERE state = 'running' AND tenant_id = $1) AS running,
-             (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' AND tenant_id = $1 LIMIT {COUNTED_MAX}) AS given_up)
-                 AS dead
-         FROM (SELECT due_at FROM action_jobs WHERE state = 'waiting' AND tenant_id = $1 LIMIT {COUNTED_MAX}) AS own"
-    );
-    let depth = sqlx::query(AssertSqlSafe(sql)).bind(tenant_id.uuid()).bind(now.to_chrono());
-    let row = depth.fetch_one(pool).await?;
-    Ok(QueueDepth {
-        waiting: unsigned(&row, "waiting")?,
-        due: unsigned(&row, "due")?,
-        running: unsigned(&row, "running")?,
-        dead: unsigned(&row, "dead")?,
-        oldest_due_at: row.try_get::<Option<_>, _>("oldest_due_at")?.map(Timestamp::from_chrono),
-    })
-}
-
-pub(crate) async fn backlogs(pool: &Pool) -> sqlx::Result<Vec<(TenantId, u64)>> {
-    let rows = sqlx::query(
-        "SELECT tenant_id, count(*) AS jobs FROM action_jobs WHERE state = 'waiting' GROUP BY tenant_id",
-    )
-    .fetch_all(pool)
-    .await?;
-    rows.iter().map(|row| Ok((TenantId::new(row.try_get("tenant_id")?), unsigned(row, "jobs")?))).collect()
 }
 
 pub(crate) async fn list(pool: &Pool, filter: &JobFilter) -> sqlx::Result<Vec<JobRecord>> {
@@ -252,23 +185,6 @@ pub(crate) async fn park(pool: &Pool, owner: JobOwner) -> sqlx::Result<u64> {
         .fetch_one(pool)
         .await?;
     Ok(parked.unsigned_abs())
-}
-
-/// Skips from owner to owner in the index of parked jobs.
-pub(crate) async fn parked_owners(pool: &Pool) -> sqlx::Result<Vec<JobOwner>> {
-    let query = sqlx::query(
-        "WITH RECURSIVE owners AS (
-             (SELECT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'
-              ORDER BY trigger_id, owner_kind LIMIT 1)
-             UNION ALL
-             SELECT later.* FROM owners o CROSS JOIN LATERAL (
-                 SELECT trigger_id, owner_kind FROM action_jobs
-                 WHERE state = 'parked' AND (trigger_id, owner_kind) > (o.trigger_id, o.owner_kind)
-                 ORDER BY trigger_id, owner_kind LIMIT 1) later)
-         SELECT trigger_id, owner_kind FROM owners",
-    );
-    let owner = |row: &PgRow| Ok(JobOwner { kind: kind(row, "owner_kind")?, id: row.try_get("trigger_id")? });
-    query.fetch_all(pool).await?.iter().map(owner).collect()
 }
 
 pub(crate) async fn redeliver(

@@ -93,11 +93,3 @@ pub(crate) async fn find(pool: &Pool, jobs: &[Uuid]) -> sqlx::Result<Vec<Uuid>> 
         .fetch_all(pool)
         .await
 }
-
-/// Ordered jobs by ID, and whether each has ended.
-pub(crate) async fn page(pool: &Pool, after: Uuid, limit: i64) -> sqlx::Result<Vec<(Uuid, bool)>> {
-    let select = sqlx::query_as(AssertSqlSafe(format!(
-        "SELECT o.job_id, NOT {UNFINISHED} FROM job_order o WHERE o.job_id > $1 ORDER BY o.job_id LIMIT $2"
-    )));
-    select.bind(after).bind(limit).fetch_all(pool).await
-}

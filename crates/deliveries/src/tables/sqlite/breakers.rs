@@ -304,11 +304,3 @@ pub(crate) fn reset(connection: &mut Connection, known: &Changes, key: &BreakerK
     commit(transaction, known)?;
     Ok(reset == 1)
 }
-
-/// Forgets an owner's breaker.
-pub(crate) fn forget(connection: &Connection, key: &BreakerKey) -> Result<(), Failure> {
-    let table = Table::of(key);
-    let sql = format!("DELETE FROM {} WHERE {}", table.name(), table.is());
-    connection.prepare_cached(&sql)?.execute(texts(key))?;
-    Ok(())
-}

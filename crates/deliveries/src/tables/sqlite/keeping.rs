@@ -2,14 +2,14 @@
 //! Claims and reports are in `claims`; nothing here changes a running job.
 
 use bowline_store::Changes;
-use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
+use bowline_store::tables::sqlite::{Failure, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
 use super::claims::{commit, is_any_due, ready_what_is_due};
-use super::rows::{ATTEMPT_COLUMNS, JOB_COLUMNS, attempt, fits, job, kind, uuid};
+use super::rows::{ATTEMPT_COLUMNS, JOB_COLUMNS, attempt, fits, job, uuid};
 use crate::JobOwner;
 use crate::tables::queueing::{COUNTED_MAX, ENDED, RELEASED_MAX, in_order_of_claims, redelivered};
 use crate::tables::sqlite::insert::Tags;
@@ -92,24 +92,6 @@ pub(crate) fn release(
     Ok(released as u64)
 }
 
-pub(crate) fn handed(
-    connection: &Connection,
-    before: Timestamp,
-    after: Option<(Timestamp, Uuid)>,
-    limit: usize,
-) -> Result<Vec<(Timestamp, Uuid)>, Failure> {
-    let (handed_at, job_id) = after.unwrap_or((Timestamp::from_micros(i64::MIN), Uuid::nil()));
-    let mut statement = connection.prepare_cached(
-        "SELECT handed_at, job_id FROM action_jobs WHERE state = 'waiting' AND handed_over
-         AND handed_at < ?1 AND (handed_at, job_id) > (?2, ?3) ORDER BY handed_at, job_id LIMIT ?4",
-    )?;
-    let rows = statement
-        .query_map((before.micros(), handed_at.micros(), job_id.as_bytes(), signed(limit as u64)), |row| {
-            Ok((Timestamp::from_micros(row.get(0)?), uuid(row, 1)?))
-        })?;
-    Ok(rows.collect::<rusqlite::Result<_>>()?)
-}
-
 pub(crate) fn still_handed(connection: &Connection, jobs: &[Uuid]) -> Result<Vec<Uuid>, Failure> {
     let mut statement = connection.prepare_cached(
         "SELECT EXISTS (SELECT 1 FROM action_jobs WHERE job_id = ?1 AND state = 'waiting' AND handed_over)",
@@ -128,14 +110,6 @@ pub(crate) fn ready(connection: &mut Connection, changes: &Changes, now: Timesta
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let readied = ready_what_is_due(&transaction, now)?;
     commit(transaction, changes, readied > 0)
-}
-
-/// How many jobs wait.
-pub(crate) fn waiting(connection: &Connection) -> Result<u64, Failure> {
-    let sql = format!(
-        "SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT {COUNTED_MAX})"
-    );
-    Ok(connection.prepare_cached(&sql)?.query_row((), |row| unsigned(row, 0))?)
 }
 
 /// How full the queue is, and whether something is due that is not ready yet.
@@ -166,39 +140,6 @@ pub(crate) fn depth(connection: &Connection, now: Timestamp) -> Result<(QueueDep
         oldest_due_at: [oldest("1")?, oldest("0")?].into_iter().flatten().min().map(Timestamp::from_micros),
     };
     Ok((depth, is_any_due(connection, now)?))
-}
-
-/// A tenant's own figures.
-pub(crate) fn depth_of(
-    connection: &Connection,
-    tenant_id: TenantId,
-    now: Timestamp,
-) -> rusqlite::Result<QueueDepth> {
-    let sql = format!(
-        "SELECT count(*), coalesce(sum(due_at <= ?2), 0), min(CASE WHEN due_at <= ?2 THEN due_at END),
-             (SELECT count(*) FROM action_jobs WHERE state = 'running' AND tenant_id = ?1),
-             (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' AND tenant_id = ?1 LIMIT {COUNTED_MAX}))
-         FROM (SELECT due_at FROM action_jobs WHERE state = 'waiting' AND tenant_id = ?1 LIMIT {COUNTED_MAX})"
-    );
-    connection.prepare_cached(&sql)?.query_row((tenant_id.as_bytes(), now.micros()), |row| {
-        Ok(QueueDepth {
-            waiting: unsigned(row, 0)?,
-            due: unsigned(row, 1)?,
-            running: unsigned(row, 3)?,
-            dead: unsigned(row, 4)?,
-            oldest_due_at: row.get::<_, Option<i64>>(2)?.map(Timestamp::from_micros),
-        })
-    })
-}
-
-pub(crate) fn backlogs(connection: &Connection) -> Result<Vec<(TenantId, u64)>, Failure> {
-    let mut statement = connection.prepare_cached(
-        "SELECT tenant_id, count(*) FROM action_jobs INDEXED BY action_jobs_backlog WHERE state = 'waiting'
-         GROUP BY tenant_id",
-    )?;
-    let rows =
-        statement.query_map((), |row| Ok((TenantId::from_bytes(fixed(row, 0)?), unsigned(row, 1)?)))?;
-    Ok(rows.collect::<rusqlite::Result<_>>()?)
 }
 
 pub(crate) fn list(connection: &Connection, filter: &JobFilter) -> Result<Vec<JobRecord>, Failure> {
@@ -244,28 +185,6 @@ pub(crate) fn park(connection: &Connection, owner: JobOwner) -> Result<u64, Fail
                                LIMIT {COUNTED_MAX})"
     );
     Ok(connection.prepare_cached(&sql)?.query_row(of, |row| unsigned(row, 0))?)
-}
-
-/// Skips from owner to owner in the index of parked jobs.
-///
-/// Ids and kinds are skipped apart: for a comparison of pairs, SQLite reads every entry of the equal pair.
-pub(crate) fn parked_owners(connection: &Connection) -> Result<Vec<JobOwner>, Failure> {
-    let mut statement = connection.prepare_cached(
-        "WITH RECURSIVE parked AS NOT MATERIALIZED (
-             SELECT trigger_id, owner_kind FROM action_jobs INDEXED BY action_jobs_parked WHERE state = 'parked'),
-         ids (id) AS (
-             SELECT min(trigger_id) FROM parked
-             UNION ALL
-             SELECT (SELECT min(trigger_id) FROM parked WHERE trigger_id > id) FROM ids WHERE id IS NOT NULL),
-         owners (id, kind) AS (
-             SELECT id, (SELECT min(owner_kind) FROM parked WHERE trigger_id = id) FROM ids
-             UNION ALL
-             SELECT id, (SELECT min(owner_kind) FROM parked WHERE trigger_id = id AND owner_kind > kind)
-             FROM owners WHERE kind IS NOT NULL)
-         SELECT id, kind FROM owners WHERE kind IS NOT NULL",
-    )?;
-    let owners = statement.query_map((), |row| Ok(JobOwner { kind: kind(row, 1)?, id: uuid(row, 0)? }))?;
-    Ok(owners.collect::<rusqlite::Result<_>>()?)
 }
 
 pub(crate) fn redeliver(

@@ -8,7 +8,6 @@ use bowline_types::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _};
 use uuid::Uuid;
 
-use super::rows::uuid;
 use crate::tables::NewJob;
 use crate::tables::ordering::{HELD_UNTIL, OrderingKey, UNFINISHED};
 
@@ -78,12 +77,4 @@ pub(crate) fn find(connection: &mut Connection, jobs: &[Uuid]) -> rusqlite::Resu
         }
     }
     Ok(found)
-}
-
-/// Ordered jobs by ID, and whether each has ended.
-pub(crate) fn page(connection: &Connection, after: Uuid, limit: i64) -> rusqlite::Result<Vec<(Uuid, bool)>> {
-    let mut select = connection.prepare_cached(&format!(
-        "SELECT o.job_id, NOT {UNFINISHED} FROM job_order o WHERE o.job_id > ?1 ORDER BY o.job_id LIMIT ?2"
-    ))?;
-    select.query_map((after.as_bytes(), limit), |row| Ok((uuid(row, 0)?, row.get(1)?)))?.collect()
 }
