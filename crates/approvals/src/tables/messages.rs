@@ -4,13 +4,12 @@
 //! News are written with the projection's rows, and deleted in the transaction that puts them into digests. A digest is
 //! emptied in the transaction that adds the job of its message. So a crash neither loses nor repeats news.
 
-mod postgres;
-mod sqlite;
-
-use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
-use bowline_store::{ChangeKind, Diagnostics, Engine, Reader, StoreError, Tx, TxConnection, reading};
+use bowline_store::sql::{Dialect, Failure, Row, decode, dialects, only, sql};
+use bowline_store::tables::postgres::{refuse, signed};
+use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError, Tx, TxConnection};
 use bowline_types::{AgentId, TenantId, Timestamp};
+
+use super::{column, postgres, sqlite};
 
 /// The epoch of receivers: it grows when an organization's sender or any person has changed.
 pub(crate) const RECEIVERS: ChangeKind = ChangeKind::new("approval_receivers");
@@ -32,7 +31,9 @@ pub(crate) async fn sender(
     engine: &Engine,
     tenant_id: TenantId,
 ) -> Result<Option<(String, u64)>, StoreError> {
-    reading!(engine, sender(tenant_id))
+    let select = sql("SELECT sender, told_number FROM approval_senders WHERE tenant_id = $1");
+    let rows = select.bind(tenant_id).read(engine).await?;
+    Ok(decode(&rows, |row| Ok((row.get("sender")?, row.get("told_number")?)))?.pop())
 }
 
 /// Sets an organization's sender, or ends its messages. If there was no sender before, events up to `head` make no
@@ -43,18 +44,22 @@ pub(crate) async fn put_sender(
     sender: Option<String>,
     head: u64,
 ) -> Result<(), StoreError> {
+    let upsert = "INSERT INTO approval_senders (tenant_id, sender, told_number) VALUES ($1, $2, $3)
+         ON CONFLICT (tenant_id) DO UPDATE SET sender = excluded.sender";
     let put = engine.transact(move |tx| {
         Box::pin(async move {
-            let sender = sender.as_deref();
-            match tx.connection() {
-                TxConnection::Sqlite(connection) => sqlite::put_sender(connection, tenant_id, sender, head)?,
-                TxConnection::Postgres(connection) => {
-                    let put = postgres::put_sender(connection, tenant_id, sender, head).await;
-                    put.map_err(|error| refuse(&error))?;
+            if let Some(sender) = sender {
+                sql(upsert).bind(tenant_id).bind(sender).bind(head).execute(tx).await?;
+            } else {
+                for table in ["approval_senders", "approval_digests", "approval_news"] {
+                    sql(format!("DELETE FROM {table} WHERE tenant_id = $1"))
+                        .bind(tenant_id)
+                        .execute(tx)
+                        .await?;
                 }
             }
             tx.raise(RECEIVERS);
-            Ok::<_, Failure>(())
+            Ok(())
         })
     });
     put.await
@@ -67,18 +72,33 @@ pub(crate) async fn add_news(
     to: u64,
     news: &[(u64, String)],
 ) -> Result<(), Failure> {
-    match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::add_news(connection, tenant_id, to, news)?),
-        TxConnection::Postgres(connection) => {
-            let added = postgres::add_news(connection, tenant_id, to, news).await;
-            Ok(added.map_err(|error| refuse(&error))?)
-        }
+    let mark = sql("UPDATE approval_senders SET told_number = $2 WHERE tenant_id = $1");
+    // An organization that has ended its messages meanwhile has no news.
+    if mark.bind(tenant_id).bind(to).execute(tx).await? == 0 || news.is_empty() {
+        return Ok(());
     }
+    if tx.dialect() == Dialect::Sqlite {
+        let insert =
+            "INSERT INTO approval_news (tenant_id, number, news) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING";
+        for (number, text) in news {
+            sql(insert).bind(tenant_id).bind(*number).bind(text).execute(tx).await?;
+        }
+    } else {
+        let insert = "INSERT INTO approval_news (tenant_id, number, news)
+             SELECT $1, * FROM unnest($2::bigint[], $3::text[]) ON CONFLICT DO NOTHING";
+        let (numbers, texts): (Vec<i64>, Vec<String>) =
+            news.iter().map(|(number, text)| (signed(*number), text.clone())).unzip();
+        sql(insert).bind(tenant_id).bind(numbers).bind(texts).execute(tx).await?;
+    }
+    let forget = "DELETE FROM approval_news WHERE tenant_id = $1 AND number <= (
+         SELECT number FROM approval_news WHERE tenant_id = $1 ORDER BY number DESC LIMIT 1 OFFSET $2)";
+    sql(forget).bind(tenant_id).bind(NEWS_MAX).execute(tx).await.map(drop)
 }
 
 /// Organizations with news that no digest has.
 pub(crate) async fn tenants_with_news(engine: &Engine, limit: usize) -> Result<Vec<TenantId>, StoreError> {
-    reading!(engine, tenants_with_news(limit))
+    column(sql("SELECT DISTINCT tenant_id FROM approval_news LIMIT $1").bind(limit), engine, "tenant_id")
+        .await
 }
 
 /// An organization's oldest news, with their numbers.
@@ -87,17 +107,23 @@ pub(crate) async fn news(
     tenant_id: TenantId,
     limit: usize,
 ) -> Result<Vec<(u64, String)>, StoreError> {
-    reading!(engine, news(tenant_id, limit))
+    let select = sql("SELECT number, news FROM approval_news WHERE tenant_id = $1 ORDER BY number LIMIT $2");
+    let rows = select.bind(tenant_id).bind(limit).read(engine).await?;
+    decode(&rows, |row| Ok((row.get("number")?, row.get("news")?)))
 }
 
 /// The digests of an organization's people.
 pub(crate) async fn digests(engine: &Engine, tenant_id: TenantId) -> Result<Vec<DigestRow>, StoreError> {
-    reading!(engine, digests(tenant_id))
+    let select =
+        sql("SELECT tenant_id, person_id, digest, due_at FROM approval_digests WHERE tenant_id = $1");
+    decode(&select.bind(tenant_id).read(engine).await?, digest)
 }
 
 /// Digests whose message is due, the longest overdue first.
 pub(crate) async fn due(engine: &Engine, now: Timestamp, limit: usize) -> Result<Vec<DigestRow>, StoreError> {
-    reading!(engine, due(now, limit))
+    let select = "SELECT tenant_id, person_id, digest, due_at FROM approval_digests
+         WHERE due_at <= $1 ORDER BY due_at LIMIT $2";
+    decode(&sql(select).bind(now).bind(limit).read(engine).await?, digest)
 }
 
 /// Writes digests in the place of those that were there, and forgets the news of an organization up to a number.
@@ -107,25 +133,39 @@ pub(crate) async fn put_digests(
     told: Option<(TenantId, u64)>,
 ) -> Result<(), Failure> {
     match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::put_digests(connection, digests, told)?),
+        TxConnection::Sqlite(connection) => sqlite::put_digests(connection, digests)?,
         TxConnection::Postgres(connection) => {
-            let put = postgres::put_digests(connection, digests, told).await;
-            Ok(put.map_err(|error| refuse(&error))?)
+            postgres::put_digests(connection, digests).await.map_err(|error| refuse(&error))?;
         }
     }
+    if let Some((tenant_id, to)) = told {
+        let forget = sql("DELETE FROM approval_news WHERE tenant_id = $1 AND number <= $2");
+        forget.bind(tenant_id).bind(to).execute(tx).await?;
+    }
+    Ok(())
 }
 
 /// A person by id alone, as JSON, with the organization.
 pub(crate) async fn person(engine: &Engine, id: AgentId) -> Result<Option<(TenantId, String)>, StoreError> {
-    reading!(engine, person(id))
+    let select = sql("SELECT tenant_id, person FROM approval_people WHERE person_id = $1 LIMIT 1");
+    let rows = select.bind(id).read(engine).await?;
+    Ok(decode(&rows, |row| Ok((row.get("tenant_id")?, row.get("person")?)))?.pop())
 }
 
 /// How many people get messages.
 pub(crate) async fn receivers(inspector: &dyn Diagnostics) -> Result<u64, StoreError> {
-    match inspector.reader().await? {
-        Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::receivers(connection)?)).await,
-        Reader::Postgres(mut server) => {
-            postgres::receivers(&mut server).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = dialects(
+        "SELECT count(*) AS people FROM approval_people WHERE json_extract(person, '$.mailbox') IS NOT NULL",
+        "SELECT count(*) AS people FROM approval_people WHERE (person::jsonb->'mailbox') IS NOT NULL",
+    );
+    only(select.inspect(inspector).await?)?.get("people")
+}
+
+fn digest(row: &Row) -> Result<DigestRow, StoreError> {
+    Ok(DigestRow {
+        tenant_id: row.get("tenant_id")?,
+        person_id: row.get("person_id")?,
+        digest: row.get("digest")?,
+        due_at: row.get("due_at")?,
+    })
 }

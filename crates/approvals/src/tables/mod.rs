@@ -1,8 +1,9 @@
 //! The tables of approvals: people, sessions, documents and messages, which are original, and the projection's rows.
 //!
-//! Rows have columns for searched fields and JSON for the rest. Each function runs native SQL on the store's engine; none
-//! decides anything.
+//! Rows have columns for searched fields and JSON for the rest. Operations whose algorithm differs by engine are in
+//! `sqlite` and `postgres`. Nothing here decides anything.
 
+mod documents;
 pub(crate) mod inspection;
 pub(crate) mod messages;
 pub(crate) mod people;
@@ -11,17 +12,18 @@ pub(crate) mod repair;
 pub(crate) mod retention;
 mod sqlite;
 
+use bowline_store::sql::{Failure, FromCell, Statement, by_engine, decode, dialects, only, sql};
 use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::{
-    Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations, Tx,
-    TxConnection, migrations, reading, writing,
+    Diagnostics, Engine, Reader, StoreError, SubsystemMigrations, Tx, TxConnection, migrations, reading,
 };
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+pub(crate) use self::documents::{add_document, damaged_documents, delete_document, document};
+pub(crate) use self::people::{add_session, delegators, end_sessions, people, people_count, person, session};
 use crate::entity::Entity;
 
 /// The migrations of approvals.
@@ -132,14 +134,21 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, StoreError> {
         .map_err(|error| StoreError::damaged(format!("cannot read an approvals row: {error}")))
 }
 
+/// One column of each row that a statement reads.
+async fn column<T: FromCell>(select: Statement, engine: &Engine, name: &str) -> Result<Vec<T>, StoreError> {
+    decode(&select.read(engine).await?, |row| row.get(name))
+}
+
 /// An approval or a workflow, as far as the projection is. An archived approval is absent.
 pub(crate) async fn find<E: Entity>(
     engine: &Engine,
     tenant_id: TenantId,
     id: Uuid,
 ) -> Result<Option<E>, StoreError> {
-    let kind = E::KIND;
-    let body: Option<String> = reading!(engine, body(tenant_id, kind, id))?;
+    let select =
+        sql("SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND entry_id = $3");
+    let body: Option<String> =
+        column(select.bind(tenant_id).bind(E::KIND as i64).bind(id), engine, "body").await?.pop();
     body.as_deref().filter(|body| retention::archived_id(body).is_none()).map(parse).transpose()
 }
 
@@ -160,7 +169,9 @@ pub(crate) async fn of_fingerprint(
     tenant_id: TenantId,
     fingerprint: Hash,
 ) -> Result<Option<Uuid>, StoreError> {
-    reading!(engine, of_fingerprint(tenant_id, fingerprint))
+    let select =
+        sql("SELECT entry_id FROM approval_entries WHERE tenant_id = $1 AND fingerprint = $2 LIMIT 1");
+    Ok(column(select.bind(tenant_id).bind(fingerprint), engine, "entry_id").await?.pop())
 }
 
 /// How many approvals there are by status: those that one of these may read, or all.
@@ -169,7 +180,18 @@ pub(crate) async fn counts(
     tenant_id: TenantId,
     readers: Option<Vec<String>>,
 ) -> Result<Vec<(String, u64)>, StoreError> {
-    reading!(engine, counts(tenant_id, readers.as_deref()))
+    let select = dialects(
+        "SELECT status, count(*) AS count FROM approval_entries WHERE tenant_id = $1 AND kind = 1
+         AND ($2 IS NULL OR first_number IN (SELECT first_number FROM approval_places
+             WHERE tenant_id = $1 AND is_awaited = 0 AND who IN (SELECT value FROM json_each($2))))
+         GROUP BY status",
+        "SELECT status, count(*) AS count FROM approval_entries WHERE tenant_id = $1 AND kind = 1
+         AND ($2::text[] IS NULL OR first_number IN (SELECT first_number FROM approval_places
+             WHERE tenant_id = $1 AND NOT is_awaited AND who = ANY($2)))
+         GROUP BY status",
+    );
+    let rows = select.bind(tenant_id).bind(readers).read(engine).await?;
+    decode(&rows, |row| Ok((row.get("status")?, row.get("count")?)))
 }
 
 /// The JSON of approvals or workflows, the newest first.
@@ -179,7 +201,44 @@ pub(crate) async fn list(
     kind: EntryKind,
     listing: Listing,
 ) -> Result<Vec<String>, StoreError> {
-    reading!(engine, list(tenant_id, kind, &listing))
+    if let Some((who, is_awaited)) = listing.of_readers_alone() {
+        let who = who.to_vec();
+        return reading!(engine, newest(tenant_id, kind, (who.as_slice(), is_awaited), &listing));
+    }
+    let select = by_engine(|dialect| {
+        let (text, uuid) = dialect.pick(("", ""), ("::text", "::uuid"));
+        let (awaited, not_awaited) =
+            dialect.pick(("is_awaited = 1", "is_awaited = 0"), ("is_awaited", "NOT is_awaited"));
+        let of_readers = match listing.who {
+            None => String::new(),
+            Some(_) => format!(
+                "AND entry_id IN (SELECT entry_id FROM approval_places WHERE tenant_id = $1 AND is_awaited = $13 AND who {})",
+                dialect.pick("IN (SELECT value FROM json_each($14))", "= ANY($14)")
+            ),
+        };
+        format!(
+            "SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2
+             AND ($3{text} IS NULL OR status = $3) AND ($4{uuid} IS NULL OR workflow_id = $4)
+             AND ($5{uuid} IS NULL OR requester_id = $5)
+             AND ($6{text} IS NULL OR (status <> 'DRAFT' AND entry_id IN (
+                 SELECT entry_id FROM approval_places WHERE tenant_id = $1 AND who = $6 AND {awaited})))
+             AND ($7{text} IS NULL OR entry_id IN (
+                 SELECT entry_id FROM approval_places WHERE tenant_id = $1 AND who = $7 AND {not_awaited}))
+             AND (NOT $8 OR fingerprint IS NOT NULL)
+             AND first_number < $11 AND (NOT $12 OR status IN ('PENDING_APPROVAL', 'ESCALATED'))
+             {of_readers} ORDER BY first_number DESC LIMIT $9 OFFSET $10"
+        )
+    });
+    let upper_bound = listing.upper_bound();
+    let select = select.bind(tenant_id).bind(kind as i64).bind(listing.status).bind(listing.workflow_id);
+    let select =
+        select.bind(listing.requester_id).bind(listing.assignee).bind(listing.party).bind(listing.is_ended);
+    let mut select =
+        select.bind(listing.limit).bind(listing.offset).bind(upper_bound).bind(listing.is_pending);
+    if let Some((who, is_awaited)) = listing.who {
+        select = select.bind(is_awaited).bind(who);
+    }
+    column(select, engine, "body").await
 }
 
 /// Approvals behind a place on which time acts now, the longest overdue first. With `is_approved` they are those that are approved and
@@ -191,7 +250,13 @@ pub(crate) async fn due(
     after: Due,
     limit: usize,
 ) -> Result<Vec<Due>, StoreError> {
-    reading!(engine, due(is_approved, now, after, limit))
+    let select = sql("SELECT due_at, tenant_id, entry_id FROM approval_entries
+         WHERE due_at <= $1 AND (status = 'APPROVED') = $2 AND (due_at, tenant_id, entry_id) > ($3, $4, $5)
+         ORDER BY due_at, tenant_id, entry_id LIMIT $6");
+    let select = select.bind(now).bind(is_approved).bind(after.at).bind(after.tenant_id).bind(after.id);
+    decode(&select.bind(limit).read(engine).await?, |row| {
+        Ok(Due { at: row.get("due_at")?, tenant_id: row.get("tenant_id")?, id: row.get("entry_id")? })
+    })
 }
 
 /// Writes rows in the place of those that were there.
@@ -210,14 +275,10 @@ pub(crate) async fn timers(
     inspector: &dyn Diagnostics,
     missed_before: Timestamp,
 ) -> Result<Timers, StoreError> {
-    match inspector.reader().await? {
-        Reader::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::timers(connection, missed_before)?)).await
-        }
-        Reader::Postgres(mut server) => {
-            postgres::timers(&mut server, missed_before).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = sql("SELECT count(*) AS waiting, count(*) FILTER (WHERE due_at < $1) AS missed
+         FROM approval_entries WHERE due_at IS NOT NULL AND status <> 'APPROVED'");
+    let row = only(select.bind(missed_before).inspect(inspector).await?)?;
+    Ok(Timers { waiting: row.get("waiting")?, missed: row.get("missed")? })
 }
 
 /// The JSON of published workflows and of people, each with its organization, to check that every step has enough
@@ -235,112 +296,5 @@ pub(crate) async fn staffing(inspector: &dyn Diagnostics) -> Result<Staffing, St
     match inspector.reader().await? {
         Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::staffing(connection)?)).await,
         Reader::Postgres(mut server) => postgres::staffing(&mut server).await.map_err(|error| refuse(&error)),
-    }
-}
-
-/// The JSON of a person.
-pub(crate) async fn person(
-    engine: &Engine,
-    tenant_id: TenantId,
-    id: AgentId,
-) -> Result<Option<String>, StoreError> {
-    reading!(engine, person(tenant_id, id))
-}
-
-/// The JSON of people behind a name, ascending by the names that they sign in with.
-pub(crate) async fn people(
-    engine: &Engine,
-    tenant_id: TenantId,
-    after: String,
-    limit: usize,
-) -> Result<Vec<String>, StoreError> {
-    reading!(engine, people(tenant_id, &after, limit))
-}
-
-/// How many people an organization has.
-pub(crate) async fn people_count(engine: &Engine, tenant_id: TenantId) -> Result<u64, StoreError> {
-    reading!(engine, people_count(tenant_id))
-}
-
-/// The JSON of the people whose delegate a person is, at any time.
-pub(crate) async fn delegators(
-    engine: &Engine,
-    tenant_id: TenantId,
-    id: AgentId,
-) -> Result<Vec<String>, StoreError> {
-    reading!(engine, delegators(tenant_id, id))
-}
-
-/// Signs a person in until a time, and forgets sessions that have ended; `false` if that token is there already.
-pub(crate) async fn add_session(
-    engine: &Engine,
-    token_hash: Hash,
-    (tenant_id, id): (TenantId, AgentId),
-    (now, expires_at): (Timestamp, Timestamp),
-) -> Result<bool, StoreError> {
-    writing!(engine, add_session(token_hash, tenant_id, id, now, expires_at))
-}
-
-/// The person of a session's token.
-pub(crate) async fn session(
-    engine: &Engine,
-    token_hash: Hash,
-    now: Timestamp,
-) -> Result<Option<(TenantId, AgentId)>, StoreError> {
-    reading!(engine, session(token_hash, now))
-}
-
-/// Ends a person's sessions, or the one of that token.
-pub(crate) async fn end_sessions(
-    engine: &Engine,
-    tenant_id: TenantId,
-    id: AgentId,
-    token_hash: Option<Hash>,
-) -> Result<(), StoreError> {
-    writing!(engine, end_sessions(tenant_id, id, token_hash))
-}
-
-/// Keeps a document's bytes under their hash.
-pub(crate) async fn add_document(
-    engine: &Engine,
-    tenant_id: TenantId,
-    sha256: Hash,
-    content: Vec<u8>,
-) -> Result<(), StoreError> {
-    writing!(engine, add_document(tenant_id, sha256, &content))
-}
-
-/// Deletes a document's bytes.
-pub(crate) async fn delete_document(
-    engine: &Engine,
-    tenant_id: TenantId,
-    sha256: Hash,
-) -> Result<(), StoreError> {
-    writing!(engine, delete_document(tenant_id, sha256))
-}
-
-/// A document's bytes.
-pub(crate) async fn document(
-    engine: &Engine,
-    tenant_id: TenantId,
-    sha256: Hash,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    reading!(engine, document(tenant_id, sha256))
-}
-
-/// Documents whose bytes have another hash than their row says, `limit` at most: of one organization, or of all.
-pub(crate) async fn damaged_documents(
-    snapshot: &mut dyn Snapshot,
-    of: Option<TenantId>,
-    limit: usize,
-) -> Result<Vec<(TenantId, Hash, Hash)>, StoreError> {
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::damaged_documents(connection, of, limit)?)).await
-        }
-        SnapshotConnection::Postgres(connection) => {
-            let found = postgres::damaged_documents(connection, of, limit).await;
-            found.map_err(|error| refuse(&error))
-        }
     }
 }

@@ -8,8 +8,8 @@ mod sqlite;
 
 use std::collections::HashMap;
 
+use bowline_store::sql::{Failure, decode, sql};
 use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection, reading};
 use bowline_types::TenantId;
 use uuid::Uuid;
@@ -51,7 +51,21 @@ pub(crate) async fn formats(
     after: RowFormat,
     limit: i64,
 ) -> Result<Vec<RowFormat>, StoreError> {
-    reading!(engine, formats(after, limit))
+    let select = sql(
+        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":3,' AS is_stale
+         FROM approval_entries WHERE (tenant_id, kind, first_number) > ($1, $2, $3)
+         ORDER BY tenant_id, kind, first_number LIMIT $4"#,
+    );
+    let select = select.bind(after.tenant).bind(after.kind).bind(after.first_number).bind(limit);
+    decode(&select.read(engine).await?, |row| {
+        Ok(RowFormat {
+            tenant: row.get("tenant_id")?,
+            kind: row.get("kind")?,
+            first_number: row.get("first_number")?,
+            id: row.get("entry_id")?,
+            is_stale: row.get("is_stale")?,
+        })
+    })
 }
 
 /// The stored bodies of those rows that exist.

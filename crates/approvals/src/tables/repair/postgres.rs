@@ -9,19 +9,7 @@ use sqlx::query::QueryAs;
 use sqlx::{PgConnection, Postgres, Result};
 use uuid::Uuid;
 
-use super::{Bodies, Entry, EntryKind, RowFormat};
-
-pub(super) async fn formats(pool: &Pool, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
-    let select = sqlx::query_as(
-        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":3,'
-         FROM approval_entries WHERE (tenant_id, kind, first_number) > ($1, $2, $3)
-         ORDER BY tenant_id, kind, first_number LIMIT $4"#,
-    );
-    let select = select.bind(after.tenant).bind(after.kind).bind(after.first_number).bind(limit);
-    let format =
-        |(tenant, kind, first_number, id, is_stale)| RowFormat { tenant, kind, first_number, id, is_stale };
-    Ok(select.fetch_all(pool).await?.into_iter().map(format).collect())
-}
+use super::{Bodies, Entry, EntryKind};
 
 pub(super) fn select_bodies(
     tenant_id: TenantId,

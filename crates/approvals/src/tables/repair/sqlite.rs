@@ -2,30 +2,12 @@
 //!
 //! `approval_places` has no index by entry here, so a row's `places` column says which places to remove.
 
-use bowline_store::tables::sqlite::{fixed, signed};
+use bowline_store::tables::sqlite::signed;
 use bowline_types::TenantId;
 use rusqlite::{Connection, OptionalExtension as _, Result};
 use uuid::Uuid;
 
-use super::{Bodies, Entry, EntryKind, RowFormat};
-
-pub(super) fn formats(connection: &Connection, after: RowFormat, limit: i64) -> Result<Vec<RowFormat>> {
-    let mut select = connection.prepare_cached(
-        r#"SELECT tenant_id, kind, first_number, entry_id, kind = 1 AND substr(body, 1, 15) <> '{"rowFormat":3,'
-         FROM approval_entries WHERE (tenant_id, kind, first_number) > (?1, ?2, ?3)
-         ORDER BY tenant_id, kind, first_number LIMIT ?4"#,
-    )?;
-    let rows = select.query_map((after.tenant.as_bytes(), after.kind, after.first_number, limit), |row| {
-        Ok(RowFormat {
-            tenant: Uuid::from_bytes(fixed(row, 0)?),
-            kind: row.get(1)?,
-            first_number: row.get(2)?,
-            id: Uuid::from_bytes(fixed(row, 3)?),
-            is_stale: row.get(4)?,
-        })
-    })?;
-    rows.collect()
-}
+use super::{Bodies, Entry, EntryKind};
 
 pub(super) fn bodies(
     connection: &Connection,
