@@ -14,8 +14,8 @@ mod tests;
 
 use std::ops::RangeInclusive;
 
+use bowline_store::sql::{Failure, decode, only, sql};
 use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::{
     Engine, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations, Tx, TxConnection, migrations,
 };
@@ -103,6 +103,11 @@ pub struct Gap {
 /// Gaps that are listed.
 const GAPS_MAX: u64 = 100;
 
+/// The rows that `casper_run_starts` should have, by a look at every block. Blocks are of kind 0.
+const RUN_STARTS: &str =
+    "SELECT DISTINCT store_id, number AS height FROM casper_index i WHERE kind = 0 AND NOT EXISTS (
+    SELECT 1 FROM casper_index b WHERE b.store_id = i.store_id AND b.kind = 0 AND b.number = i.number - 1)";
+
 /// The sequence numbers of the events with that number, ascending; with the highest number if none is given.
 pub(crate) async fn find(
     engine: &Engine,
@@ -110,14 +115,12 @@ pub(crate) async fn find(
     kind: Kind,
     number: Option<u64>,
 ) -> Result<Vec<u64>, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            store.with_reader(move |connection| sqlite::find(connection, store_id, kind, number)).await
-        }
-        Engine::Postgres(store) => {
-            postgres::find(store.connections()?, store_id, kind, number).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = "SELECT sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2 AND number =
+         coalesce($3, (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2))
+         ORDER BY sequence_number";
+    decode(&sql(select).bind(store_id).bind(kind as i64).bind(number).read(engine).await?, |row| {
+        row.get("sequence_number")
+    })
 }
 
 /// The sequence numbers of events with that number, the newest first, from below `before` on.
@@ -128,18 +131,10 @@ pub(crate) async fn newest(
     before: u64,
     limit: usize,
 ) -> Result<Vec<u64>, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            let list = (kind, number);
-            store
-                .with_reader(move |connection| sqlite::newest(connection, store_id, list, before, limit))
-                .await
-        }
-        Engine::Postgres(store) => {
-            let found = postgres::newest(store.connections()?, store_id, (kind, number), before, limit).await;
-            found.map_err(|error| refuse(&error))
-        }
-    }
+    let select = "SELECT sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2 AND number = $3
+         AND sequence_number < $4 ORDER BY sequence_number DESC LIMIT $5";
+    let select = sql(select).bind(store_id).bind(kind as i64).bind(number).bind(before).bind(limit);
+    decode(&select.read(engine).await?, |row| row.get("sequence_number"))
 }
 
 /// Height and sequence number of the blocks in a range, the highest first. If nodes disagree about a height, it has the
@@ -150,27 +145,30 @@ pub(crate) async fn blocks(
     heights: RangeInclusive<u64>,
     limit: usize,
 ) -> Result<Vec<(u64, u64)>, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            store.with_reader(move |connection| sqlite::blocks(connection, store_id, heights, limit)).await
-        }
-        Engine::Postgres(store) => {
-            let found = postgres::blocks(store.connections()?, store_id, heights, limit).await;
-            found.map_err(|error| refuse(&error))
-        }
-    }
+    let select = "SELECT number, min(sequence_number) AS sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2
+         AND number BETWEEN $3 AND $4 GROUP BY number ORDER BY number DESC LIMIT $5";
+    let select =
+        sql(select).bind(store_id).bind(Kind::Block as i64).bind(*heights.start()).bind(*heights.end());
+    decode(&select.bind(limit).read(engine).await?, |row| {
+        Ok((row.get("number")?, row.get("sequence_number")?))
+    })
 }
 
 /// The heights of a network's blocks, with the gaps among them.
 pub(crate) async fn heights(engine: &Engine, store_id: StoreId) -> Result<Heights, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            store.with_reader(move |connection| sqlite::heights(connection, store_id)).await
-        }
-        Engine::Postgres(store) => {
-            postgres::heights(store.connections()?, store_id).await.map_err(|error| refuse(&error))
-        }
-    }
+    // SQLite reads every row for a `min` and a `max` in one `SELECT`.
+    let ends = "SELECT (SELECT min(number) FROM casper_index WHERE store_id = $1 AND kind = $2) AS lowest,
+         (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2) AS highest";
+    let gaps = "SELECT below, above FROM (SELECT height AS above,
+             (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2 AND number < height) AS below
+             FROM casper_run_starts WHERE store_id = $1) AS pairs
+         WHERE above > below + 1 ORDER BY above LIMIT $3";
+    let of_blocks = |text| sql(text).bind(store_id).bind(Kind::Block as i64);
+    let ends = only(of_blocks(ends).read(engine).await?)?;
+    let gaps = decode(&of_blocks(gaps).bind(GAPS_MAX).read(engine).await?, |row| {
+        Ok(Gap { from: row.get::<u64>("below")? + 1, to: row.get::<u64>("above")? - 1 })
+    })?;
+    Ok(Heights { lowest: ends.get("lowest")?, highest: ends.get("highest")?, gaps })
 }
 
 pub(crate) async fn add(tx: &mut Tx<'_>, store_id: StoreId, marks: &[Mark]) -> Result<(), Failure> {
@@ -248,22 +246,14 @@ pub(crate) async fn wrong_run_start(
     snapshot: &mut dyn Snapshot,
     store_id: StoreId,
 ) -> Result<Option<i64>, StoreError> {
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |connection| sqlite::wrong_run_start(connection, store_id)).await
-        }
-        SnapshotConnection::Postgres(connection) => {
-            postgres::wrong_run_start(connection, store_id).await.map_err(|error| refuse(&error))
-        }
-    }
+    let select = format!(
+        "SELECT height FROM ({RUN_STARTS} UNION ALL SELECT store_id, height FROM casper_run_starts) AS starts
+         WHERE store_id = $1 GROUP BY height HAVING count(*) = 1 ORDER BY height LIMIT 1"
+    );
+    Ok(decode(&sql(select).bind(store_id).read_in(snapshot).await?, |row| row.get("height"))?.pop())
 }
 
 /// The heights of the blocks among these rows.
 fn block_heights(marks: &[Mark]) -> impl Iterator<Item = u64> {
     marks.iter().filter(|mark| mark.kind == Kind::Block).map(|mark| mark.number)
-}
-
-/// The gaps between ascending heights that are neighbours in the table.
-fn gap((below, above): (u64, u64)) -> Gap {
-    Gap { from: below + 1, to: above - 1 }
 }

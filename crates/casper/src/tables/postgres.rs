@@ -1,21 +1,14 @@
-//! The index of a network's stream in PostgreSQL: native SQL, and nothing else.
+//! The index's writes and audit in PostgreSQL, which takes arrays of rows.
 //!
 //! `tables` explains the index.
 
-use std::ops::RangeInclusive;
-
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{Pool, payloads_removed, refuse, signed, unsigned};
+use bowline_store::tables::postgres::{payloads_removed, refuse, signed, unsigned};
 use bowline_types::{StoreId, StreamId, public_tenant};
-use sqlx::{AssertSqlSafe, PgConnection, Row};
+use sqlx::{AssertSqlSafe, PgConnection};
 use uuid::Uuid;
 
-use super::{Extent, GAPS_MAX, Heights, Kind, Mark, block_heights, gap};
-
-/// The rows that `casper_run_starts` should have, by a look at every block. Blocks are of kind 0.
-const RUN_STARTS: &str =
-    "SELECT DISTINCT store_id, number AS height FROM casper_index i WHERE kind = 0 AND NOT EXISTS (
-    SELECT 1 FROM casper_index b WHERE b.store_id = i.store_id AND b.kind = 0 AND b.number = i.number - 1)";
+use super::{Extent, Kind, Mark, RUN_STARTS, block_heights};
 
 pub(super) async fn add(
     connection: &mut PgConnection,
@@ -79,71 +72,6 @@ pub(super) async fn clear(connection: &mut PgConnection) -> Result<(), StoreErro
     Ok(())
 }
 
-pub(super) async fn find(
-    pool: &Pool,
-    store_id: StoreId,
-    kind: Kind,
-    number: Option<u64>,
-) -> sqlx::Result<Vec<u64>> {
-    let select = sqlx::query(
-        "SELECT sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2 AND number =
-         coalesce($3, (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2))
-         ORDER BY sequence_number",
-    );
-    let bound = select.bind(store_id.uuid()).bind(kind as i16).bind(number.map(signed));
-    bound.fetch_all(pool).await?.iter().map(|row| unsigned(row, "sequence_number")).collect()
-}
-
-pub(super) async fn newest(
-    pool: &Pool,
-    store_id: StoreId,
-    (kind, number): (Kind, u64),
-    before: u64,
-    limit: usize,
-) -> sqlx::Result<Vec<u64>> {
-    let select = sqlx::query(
-        "SELECT sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2 AND number = $3
-         AND sequence_number < $4 ORDER BY sequence_number DESC LIMIT $5",
-    );
-    let bound = select.bind(store_id.uuid()).bind(kind as i16).bind(signed(number)).bind(signed(before));
-    let rows = bound.bind(signed(limit as u64)).fetch_all(pool).await?;
-    rows.iter().map(|row| unsigned(row, "sequence_number")).collect()
-}
-
-pub(super) async fn blocks(
-    pool: &Pool,
-    store_id: StoreId,
-    heights: RangeInclusive<u64>,
-    limit: usize,
-) -> sqlx::Result<Vec<(u64, u64)>> {
-    let select = sqlx::query(
-        "SELECT number, min(sequence_number) AS sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2
-         AND number BETWEEN $3 AND $4 GROUP BY number ORDER BY number DESC LIMIT $5",
-    );
-    let (from, to) = heights.into_inner();
-    let bound = select.bind(store_id.uuid()).bind(Kind::Block as i16).bind(signed(from)).bind(signed(to));
-    let rows = bound.bind(signed(limit as u64)).fetch_all(pool).await?;
-    rows.iter().map(|row| Ok((unsigned(row, "number")?, unsigned(row, "sequence_number")?))).collect()
-}
-
-pub(super) async fn heights(pool: &Pool, store_id: StoreId) -> sqlx::Result<Heights> {
-    let ends = sqlx::query(
-        "SELECT min(number) AS lowest, max(number) AS highest FROM casper_index WHERE store_id = $1 AND kind = $2",
-    );
-    let ends = ends.bind(store_id.uuid()).bind(Kind::Block as i16).fetch_one(pool).await?;
-    let gaps = sqlx::query(
-        "SELECT below, above FROM (SELECT height AS above,
-             (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2 AND number < height) AS below
-             FROM casper_run_starts WHERE store_id = $1) AS pairs
-         WHERE above > below + 1 ORDER BY above LIMIT $3",
-    );
-    let gaps = gaps.bind(store_id.uuid()).bind(Kind::Block as i16).bind(signed(GAPS_MAX));
-    let gaps = gaps.fetch_all(pool).await?;
-    let end = |column| Ok::<_, sqlx::Error>(ends.try_get::<Option<i64>, _>(column)?.map(i64::unsigned_abs));
-    let gaps = gaps.iter().map(|row| Ok(gap((unsigned(row, "below")?, unsigned(row, "above")?))));
-    Ok(Heights { lowest: end("lowest")?, highest: end("highest")?, gaps: gaps.collect::<sqlx::Result<_>>()? })
-}
-
 pub(super) async fn extent(
     connection: &mut PgConnection,
     stream: StreamId,
@@ -164,17 +92,6 @@ pub(super) async fn extent(
     let strays = strays.bind(store_id).bind(signed(cursor.max(removed))).bind(signed(limit as u64));
     let strays: Vec<i64> = strays.fetch_all(connection).await.map_err(|error| refuse(&error))?;
     Ok(Extent { removed, rows, strays: strays.into_iter().map(i64::unsigned_abs).collect() })
-}
-
-pub(super) async fn wrong_run_start(
-    connection: &mut PgConnection,
-    store_id: StoreId,
-) -> sqlx::Result<Option<i64>> {
-    let select = format!(
-        "SELECT height FROM ({RUN_STARTS} UNION ALL SELECT store_id, height FROM casper_run_starts) AS starts
-         WHERE store_id = $1 GROUP BY height HAVING count(*) = 1 ORDER BY height LIMIT 1"
-    );
-    sqlx::query_scalar(AssertSqlSafe(select)).bind(store_id.uuid()).fetch_optional(connection).await
 }
 
 pub(super) async fn lacking(

@@ -8,7 +8,8 @@ use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{StreamId, public_tenant};
 use rusqlite::{Connection, OptionalExtension as _};
 
-use super::sqlite::{RUN_STARTS, stores};
+use super::RUN_STARTS;
+use super::sqlite::stores;
 
 /// Rows that one transaction examines.
 pub(super) const BATCH_ROWS: i64 = 5_000;

@@ -4,12 +4,12 @@
 //! cannot share its pool, forward abandoned blocks or use `chain.min_followers`.
 
 pub(crate) mod bridge;
+mod dropped;
 pub(crate) mod pending;
-mod postgres;
-mod sqlite;
 
 use bowline_runtime::OpaqueArc;
-use bowline_store::{Engine, StoreError, SubsystemMigrations, migrations, reading, writing};
+use bowline_store::sql::{Statement, by_engine, decode, dialects, only, sql};
+use bowline_store::{Engine, StoreError, SubsystemMigrations, migrations};
 
 use crate::pool::Dropped;
 use crate::{ChainId, Height, LinePlace, TxId};
@@ -40,7 +40,11 @@ pub(crate) struct AbandonedBlock {
 impl Tables {
     /// `None` if the database does not have [`MIGRATIONS`].
     pub(crate) async fn open(engine: Engine, chain: ChainId) -> Result<Option<Self>, StoreError> {
-        let exist = reading!(&engine, exist())?;
+        let select = dialects(
+            "SELECT 1 FROM sqlite_schema WHERE name = 'chain_pending'",
+            "SELECT 1 WHERE to_regclass('chain_pending') IS NOT NULL",
+        );
+        let exist = select.read_one(&engine).await?.is_some();
         Ok(exist.then_some(Self { engine: OpaqueArc::new(engine), chain }))
     }
 
@@ -63,42 +67,80 @@ impl Tables {
     /// Also removes the transactions from the shared pool.
     pub(crate) async fn record_dropped(&self, dropped: Vec<(TxId, Dropped)>) -> Result<(), StoreError> {
         let chain = self.chain.clone();
-        writing!(self.engine, record_dropped(chain.as_str(), &dropped))
+        self.engine
+            .transact(move |tx| Box::pin(async move { dropped::record(tx, chain.as_str(), &dropped).await }))
+            .await
     }
 
     pub(crate) async fn dropped(&self, id: TxId) -> Result<Option<Dropped>, StoreError> {
-        let chain = self.chain.clone();
-        reading!(&*self.engine, dropped(chain.as_str(), id))
+        let select = by_engine(|dialect| {
+            // The transaction may have been resent to another process.
+            let unless_pending = dialect
+                .pick("", " AND NOT EXISTS (SELECT FROM chain_pending WHERE chain_id = $1 AND id = $2)");
+            format!(
+                "SELECT reason, message FROM chain_dropped WHERE chain_id = $1 AND id = $2{unless_pending}"
+            )
+        });
+        let rows = self.of_chain(select).bind(&id.0.as_bytes()[..]).read(&self.engine).await?;
+        Ok(decode(&rows, |row| Ok(Dropped { reason: row.get("reason")?, message: row.get("message")? }))?
+            .pop())
     }
 
     pub(crate) async fn record_abandoned(&self, blocks: Vec<AbandonedBlock>) -> Result<(), StoreError> {
-        let chain = self.chain.clone();
-        writing!(self.engine, record_abandoned(chain.as_str(), &blocks))
+        let insert = dialects(
+            "INSERT INTO chain_abandoned SELECT $1, value, $3 ->> key, $4 ->> key FROM json_each($2) WHERE true ON CONFLICT DO NOTHING",
+            "INSERT INTO chain_abandoned SELECT $1, * FROM unnest($2, $3, $4) ON CONFLICT DO NOTHING",
+        );
+        let column = |value: fn(&AbandonedBlock) -> u64| {
+            Vec::from_iter(blocks.iter().map(|block| value(block).cast_signed()))
+        };
+        let insert = self
+            .of_chain(insert)
+            .bind(column(|block| block.place.first))
+            .bind(column(|block| block.place.last));
+        insert.bind(column(|block| block.height)).change(&self.engine).await.map(drop)
     }
 
     /// In the order in which they were written.
     pub(crate) async fn abandoned(&self) -> Result<Vec<AbandonedBlock>, StoreError> {
-        let chain = self.chain.clone();
-        reading!(&*self.engine, abandoned(chain.as_str()))
+        let select =
+            self.of_chain(sql("SELECT * FROM chain_abandoned WHERE chain_id = $1 ORDER BY first_event"));
+        decode(&select.read(&self.engine).await?, |row| {
+            let place = LinePlace { first: row.get("first_event")?, last: row.get("last_event")? };
+            Ok(AbandonedBlock { height: row.get("height")?, place })
+        })
     }
 
     pub(crate) async fn delete_abandoned(&self, block: AbandonedBlock) -> Result<(), StoreError> {
-        let chain = self.chain.clone();
-        writing!(self.engine, delete_abandoned(chain.as_str(), block))
+        let delete =
+            self.of_chain(sql("DELETE FROM chain_abandoned WHERE chain_id = $1 AND first_event = $2"));
+        delete.bind(block.place.first).change(&self.engine).await.map(drop)
     }
 
     pub(crate) async fn final_height(&self) -> Result<Height, StoreError> {
-        let chain = self.chain.clone();
-        reading!(&*self.engine, final_height(chain.as_str()))
+        let select = self.of_chain(sql(
+            "SELECT coalesce(max(height), 0) AS height FROM chain_finality WHERE chain_id = $1",
+        ));
+        only(select.read(&self.engine).await?)?.get("height")
     }
 
     pub(crate) async fn raise_final_height(&self, height: Height) -> Result<(), StoreError> {
-        let chain = self.chain.clone();
-        writing!(self.engine, raise_final_height(chain.as_str(), height))
+        let upsert = by_engine(|dialect| {
+            format!(
+                "INSERT INTO chain_finality AS kept VALUES ($1, $2) ON CONFLICT (chain_id) DO UPDATE SET height = {}(kept.height, $2)",
+                dialect.pick("max", "greatest")
+            )
+        });
+        self.of_chain(upsert).bind(height).change(&self.engine).await.map(drop)
     }
 
     pub(crate) async fn lower_final_height(&self, height: Height) -> Result<(), StoreError> {
-        let chain = self.chain.clone();
-        writing!(self.engine, lower_final_height(chain.as_str(), height))
+        let update =
+            self.of_chain(sql("UPDATE chain_finality SET height = $2 WHERE chain_id = $1 AND height > $2"));
+        update.bind(height).change(&self.engine).await.map(drop)
+    }
+
+    fn of_chain(&self, statement: Statement) -> Statement {
+        statement.bind(self.chain.as_str())
     }
 }
