@@ -3,7 +3,7 @@
 //!
 //! It reads one moment of the store and changes nothing.
 
-use bowline_store::{Snapshot, SnapshotConnection, StoreError};
+use bowline_store::{Snapshot, StoreError};
 use bowline_types::StreamId;
 
 use crate::tables::{self, AnchorBreak};
@@ -17,12 +17,5 @@ pub async fn breaks(
     of: Option<StreamId>,
     limit: usize,
 ) -> Result<Vec<AnchorBreak>, StoreError> {
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |connection| tables::sqlite::breaks(connection, of, limit)).await
-        }
-        SnapshotConnection::Postgres(connection) => tables::postgres::breaks(connection, of, limit)
-            .await
-            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
-    }
+    tables::audit::breaks(snapshot, of, limit).await
 }

@@ -3,10 +3,16 @@
 //! Everything that the one anchoring process writes carries its [`Lease`]; it is refused with
 //! [`StoreError::LeaseLost`] if another process has taken it since, and a takeover waits for writes under way.
 
+pub(crate) mod audit;
+mod conditions;
 mod outbox;
-pub(crate) mod postgres;
+mod postgres;
+mod progress;
 mod records;
-pub(crate) mod sqlite;
+mod send;
+mod sqlite;
+mod store;
+mod target;
 
 use async_trait::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
@@ -28,10 +34,7 @@ pub const ANCHORS: ChangeKind = ChangeKind::new("anchors");
 
 /// Anchors' tables in that database.
 pub fn open(engine: &Engine) -> Arc<dyn AnchorStore> {
-    match engine {
-        Engine::Sqlite(store) => Arc::new(sqlite::SqliteAnchors(store.clone())),
-        Engine::Postgres(store) => Arc::new(postgres::PostgresAnchors(store.clone())),
-    }
+    Arc::new(store::Anchors(engine.clone()))
 }
 
 /// Where anchors live.

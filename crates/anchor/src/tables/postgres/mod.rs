@@ -1,246 +1,161 @@
-//! Anchors: which contract they go to, calls of it on their way, and the marks on commitments.
+//! Reads of whole commitments and sends in PostgreSQL.
 //!
-//! A mark and the send that it comes from change in one transaction. Each write of the anchoring process first locks its
-//! lease's row, in the same transaction: a takeover waits for the write, and a write after a takeover is refused. Locks on
-//! the commitments' rows order the writes of the anchoring process and the reports of external services.
+//! Young tables all look alike to the planner, so where a row is to be found by its key, the statement leaves no
+//! other way: a lateral join with a limit.
 
-mod audit;
-mod read;
 mod rows;
-mod send;
-mod target;
 
-use std::ops::RangeInclusive;
+use std::collections::HashMap;
 
-use async_trait::async_trait;
-use bowline_types::{BatchId, StreamId, Timestamp};
+use bowline_http::ReadScope;
+use bowline_store::CommitmentRecord;
+use bowline_store::sql::Dialect;
+use bowline_store::tables::postgres::{
+    COMMITMENT_COLUMNS, COMMITMENT_MARKS, Pool, Transaction, commitment, signed, unsigned,
+};
+use bowline_types::{BatchId, StreamId};
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
-pub(crate) use self::audit::breaks;
-use crate::tables::records::{
-    AnchorBacklog, AnchorBlock, AnchorFilter, AnchorRow, AnchorSend, AnchorTarget, AnchoredEnd,
-    PendingStream, ReportOutcome, ReportedAnchor, SendChange,
-};
-use crate::tables::{ANCHORS, AnchorStore};
-use bowline_http::ReadScope;
-use bowline_store::PostgresStore;
-use bowline_store::tables::postgres::bump;
-use bowline_store::tables::postgres::{Transaction, refuse, refuse_commit};
-use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
+use self::rows::{Depth, select_sends, send};
+use super::conditions::{TO_PRESENT, holds, is_pending};
+use super::records::{AnchorFilter, AnchorRow, AnchorSend};
 
-/// Anchors' tables in PostgreSQL.
-#[derive(Debug, Clone)]
-pub(super) struct PostgresAnchors(pub(super) PostgresStore);
-
-impl PostgresAnchors {
-    async fn begin(&self) -> Result<Transaction, StoreError> {
-        self.0.connections()?.begin().await.map_err(|e| refuse(&e))
-    }
-
-    /// A transaction that `lease` allows until its end.
-    async fn begin_under(&self, lease: &Lease) -> Result<Transaction, StoreError> {
-        let mut transaction = self.begin().await?;
-        bowline_store::tables::postgres::hold(&mut transaction, lease).await?;
-        Ok(transaction)
-    }
-
-    async fn choose(&self, lease: &Lease, target: AnchorTarget, now: Timestamp) -> Result<(), StoreError> {
-        let mut transaction = self.begin().await?;
-        bowline_store::tables::postgres::seize(&mut transaction, lease).await?;
-        match target::choose(&mut transaction, target, now).await? {
-            true => self.commit_news(transaction).await,
-            false => commit(transaction).await,
-        }
-    }
-
-    async fn record(&self, lease: &Lease, send: &AnchorSend) -> Result<(), StoreError> {
-        let mut transaction = self.begin_under(lease).await?;
-        send::record(&mut transaction, send).await?;
-        commit(transaction).await
-    }
-
-    async fn change_under(
-        &self,
-        lease: &Lease,
-        send_id: Uuid,
-        change: &SendChange,
-        now: Timestamp,
-    ) -> Result<(), StoreError> {
-        let mut transaction = self.begin_under(lease).await?;
-        send::change(&mut transaction, send_id, change, now).await?;
-        commit(transaction).await
-    }
-
-    async fn unmark(&self, lease: &Lease, lost: &send::Lost<'_>, now: Timestamp) -> Result<u64, StoreError> {
-        let mut transaction = self.begin_under(lease).await?;
-        let unmarked = send::unmark(&mut transaction, lost, now).await.map_err(|e| refuse(&e))?;
-        commit(transaction).await?;
-        Ok(unmarked)
-    }
-
-    async fn block(&self, lease: &Lease, block: &AnchorBlock) -> Result<(), StoreError> {
-        let mut transaction = self.begin_under(lease).await?;
-        target::block(&mut transaction, block).await?;
-        commit(transaction).await
-    }
-
-    async fn unblock(&self, stream: Option<StreamId>) -> Result<u64, StoreError> {
-        let mut transaction = self.begin().await?;
-        let unblocked = target::unblock(&mut transaction, stream).await.map_err(|e| refuse(&e))?;
-        self.commit_news(transaction).await?;
-        Ok(unblocked)
-    }
-
-    async fn report(&self, report: &ReportedAnchor, now: Timestamp) -> Result<ReportOutcome, StoreError> {
-        let mut transaction = self.begin().await?;
-        let outcome = send::report(&mut transaction, report, now).await?;
-        commit(transaction).await?;
-        Ok(outcome)
-    }
-
-    /// Commits and wakes the anchoring process, at once if it is this one.
-    async fn commit_news(&self, mut transaction: Transaction) -> Result<(), StoreError> {
-        let epoch = bump(&mut transaction, ANCHORS).await.map_err(|e| refuse(&e))?;
-        commit(transaction).await?;
-        self.0.changes().observe(ANCHORS, epoch);
-        Ok(())
-    }
-
-    /// A transaction whose statements all see one moment.
-    async fn begin_reading(&self) -> Result<Transaction, StoreError> {
-        let mut transaction = self.begin().await?;
-        sqlx::raw_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .execute(&mut *transaction)
-            .await
-            .map_err(|e| refuse(&e))?;
-        Ok(transaction)
-    }
-
-    async fn pending_page(
-        &self,
-        scope: ReadScope,
-        limit: usize,
-    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        let mut transaction = self.begin_reading().await?;
-        read::pending(&mut transaction, scope, limit).await.map_err(|e| refuse(&e))
-    }
-
-    async fn rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
-        let mut transaction = self.begin_reading().await?;
-        read::anchor_rows(&mut transaction, filter).await.map_err(|e| refuse(&e))
-    }
+/// A transaction whose statements all see one moment.
+async fn begin_reading(pool: &Pool) -> sqlx::Result<Transaction> {
+    let mut transaction = pool.begin().await?;
+    sqlx::raw_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        .execute(&mut *transaction)
+        .await?;
+    Ok(transaction)
 }
 
-async fn commit(transaction: Transaction) -> Result<(), StoreError> {
-    transaction.commit().await.map_err(|e| refuse_commit(&e))
+/// Locks a commitment and reads it. The anchoring process waits.
+pub(crate) async fn lock_commitment(
+    connection: &mut PgConnection,
+    batch_id: BatchId,
+) -> sqlx::Result<Option<CommitmentRecord>> {
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments WHERE batch_id = $1 FOR NO KEY UPDATE"
+    );
+    let row = sqlx::query(AssertSqlSafe(sql)).bind(batch_id.uuid()).fetch_optional(connection).await?;
+    row.as_ref().map(commitment).transpose()
 }
 
-#[async_trait]
-impl AnchorStore for PostgresAnchors {
-    async fn anchor_target(&self) -> Result<Option<AnchorTarget>, StoreError> {
-        self.0.counted(target::present(self.0.connections()?).await.map_err(|e| refuse(&e)))
-    }
+pub(crate) async fn pending_of(
+    pool: &Pool,
+    of: StreamId,
+    limit: usize,
+) -> sqlx::Result<Vec<CommitmentRecord>> {
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
+         WHERE tenant_id = $1 AND store_id = $2 AND {} ORDER BY chain_position LIMIT $3",
+        is_pending(Dialect::Postgres)
+    );
+    let rows = sqlx::query(AssertSqlSafe(sql))
+        .bind(of.tenant_id.uuid())
+        .bind(of.store_id.uuid())
+        .bind(signed(limit as u64))
+        .fetch_all(pool)
+        .await?;
+    rows.iter().map(commitment).collect()
+}
 
-    async fn choose_anchor_target(
-        &self,
-        lease: &Lease,
-        target: AnchorTarget,
-        now: Timestamp,
-    ) -> Result<(), StoreError> {
-        self.0.counted(self.choose(lease, target, now).await)
-    }
+/// A commitment waits as long as the longest one before it in its chain: a clock that went back changes no order.
+pub(crate) async fn pending(
+    pool: &Pool,
+    scope: ReadScope,
+    limit: usize,
+) -> sqlx::Result<(Vec<CommitmentRecord>, u64)> {
+    let mut transaction = begin_reading(pool).await?;
+    let connection = &mut *transaction;
+    let is_pending = format!(
+        "{} AND ($1::uuid IS NULL OR tenant_id = $1) AND ($2::uuid IS NULL OR store_id = $2)",
+        is_pending(Dialect::Postgres)
+    );
+    let (tenant_id, store_id) = (scope.tenant_id.map(|id| id.uuid()), scope.store_id.map(|id| id.uuid()));
+    let query = |sql: String| sqlx::query(AssertSqlSafe(sql)).bind(tenant_id).bind(store_id);
+    let sql = format!("SELECT count(*) AS count FROM ves_commitments WHERE {is_pending}");
+    let count = unsigned(&query(sql).fetch_one(&mut *connection).await?, "count")?;
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS}
+         FROM (SELECT batch_id AS first_id, max(committed_at) OVER (
+                          PARTITION BY tenant_id, store_id ORDER BY chain_position) AS waits
+               FROM ves_commitments WHERE {is_pending}
+               ORDER BY waits, tenant_id, store_id, chain_position LIMIT $3) first,
+         LATERAL (SELECT * FROM ves_commitments c WHERE c.batch_id = first_id LIMIT 1) ves_commitments
+         ORDER BY waits, tenant_id, store_id, chain_position"
+    );
+    let rows = query(sql).bind(signed(limit as u64)).fetch_all(connection).await?;
+    Ok((rows.iter().map(commitment).collect::<sqlx::Result<_>>()?, count))
+}
 
-    async fn pending_streams(&self, limit: usize) -> Result<Vec<PendingStream>, StoreError> {
-        self.0.counted(read::pending_streams(self.0.connections()?, limit).await.map_err(|e| refuse(&e)))
-    }
+pub(crate) async fn live_sends(pool: &Pool) -> sqlx::Result<Vec<AnchorSend>> {
+    let to_present = TO_PRESENT.replace("a.", "s.");
+    let rest = format!(
+        "WHERE s.state IN ('open', 'mined') AND {to_present} ORDER BY s.nonce NULLS FIRST, s.created_at, s.send_id"
+    );
+    let sql = select_sends(Depth::Whole, &rest);
+    sqlx::query(AssertSqlSafe(sql)).fetch_all(pool).await?.iter().map(send).collect()
+}
 
-    async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError> {
-        self.0.counted(read::pending_of(self.0.connections()?, stream, limit).await.map_err(|e| refuse(&e)))
-    }
+pub(crate) async fn sends_of(pool: &Pool, batch_id: BatchId) -> sqlx::Result<Vec<AnchorSend>> {
+    let rest = "WHERE s.send_id IN (SELECT a.send_id FROM anchors a WHERE a.batch_id = $1)
+                ORDER BY s.created_at, s.settled_at NULLS LAST, s.send_id";
+    let sql = select_sends(Depth::Whole, rest);
+    sqlx::query(AssertSqlSafe(sql)).bind(batch_id.uuid()).fetch_all(pool).await?.iter().map(send).collect()
+}
 
-    async fn pending(
-        &self,
-        scope: ReadScope,
-        limit: usize,
-    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.0.counted(self.pending_page(scope, limit).await)
-    }
+pub(crate) async fn anchor_rows(pool: &Pool, filter: AnchorFilter) -> sqlx::Result<Vec<AnchorRow>> {
+    let mut transaction = begin_reading(pool).await?;
+    let connection = &mut *transaction;
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS},
+                (SELECT s.send_id FROM anchors a JOIN anchor_sends s USING (send_id)
+                 WHERE a.batch_id = ves_commitments.batch_id AND {} LIMIT 1) AS held_by
+         FROM ves_commitments WHERE tenant_id = $1 AND store_id = $2 AND chain_position > $3
+         ORDER BY chain_position LIMIT $4",
+        holds(Dialect::Postgres)
+    );
+    let rows = sqlx::query(AssertSqlSafe(sql))
+        .bind(filter.stream.tenant_id.uuid())
+        .bind(filter.stream.store_id.uuid())
+        .bind(signed(filter.after))
+        .bind(signed(filter.limit as u64))
+        .fetch_all(&mut *connection)
+        .await?;
+    let held_by: Vec<Option<Uuid>> =
+        rows.iter().map(|row| row.try_get("held_by")).collect::<sqlx::Result<_>>()?;
+    let sends = outlines(connection, held_by.iter().flatten().copied().collect()).await?;
+    let row = |(row, held_by): (&PgRow, Option<Uuid>)| {
+        let held = held_by.and_then(|id| sends.get(&id));
+        Ok(AnchorRow {
+            commitment: commitment(row)?,
+            send: held.map(|(send, _)| send.clone()),
+            shared_by: held.map_or(0, |(_, shared_by)| *shared_by),
+        })
+    };
+    rows.iter().zip(held_by).map(row).collect()
+}
 
-    async fn wake_anchoring(&self) -> Result<(), StoreError> {
-        let transaction = self.begin().await;
-        let woken = match transaction {
-            Ok(transaction) => self.commit_news(transaction).await,
-            Err(error) => Err(error),
-        };
-        self.0.counted(woken)
-    }
-
-    async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError> {
-        self.0.counted(read::backlog(self.0.connections()?).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn record_send(&self, lease: &Lease, send: AnchorSend) -> Result<(), StoreError> {
-        self.0.counted(self.record(lease, &send).await)
-    }
-
-    async fn change_send(
-        &self,
-        lease: &Lease,
-        send_id: Uuid,
-        change: SendChange,
-        now: Timestamp,
-    ) -> Result<(), StoreError> {
-        self.0.counted(self.change_under(lease, send_id, &change, now).await)
-    }
-
-    async fn live_sends(&self) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.counted(read::live_sends(self.0.connections()?).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn anchored_ends(
-        &self,
-        after: Option<StreamId>,
-        limit: usize,
-    ) -> Result<Vec<AnchoredEnd>, StoreError> {
-        self.0.counted(read::anchored_ends(self.0.connections()?, after, limit).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn unmark_anchors(
-        &self,
-        lease: &Lease,
-        stream: StreamId,
-        positions: RangeInclusive<u64>,
-        reason: &str,
-        now: Timestamp,
-    ) -> Result<u64, StoreError> {
-        self.0.counted(self.unmark(lease, &send::Lost { stream, positions, reason }, now).await)
-    }
-
-    async fn block_anchors(&self, lease: &Lease, block: AnchorBlock) -> Result<(), StoreError> {
-        self.0.counted(self.block(lease, &block).await)
-    }
-
-    async fn unblock_anchors(&self, stream: Option<StreamId>) -> Result<u64, StoreError> {
-        self.0.counted(self.unblock(stream).await)
-    }
-
-    async fn anchor_blocks(&self, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
-        self.0.counted(target::blocks(self.0.connections()?, limit).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn anchor_rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
-        self.0.counted(self.rows(filter).await)
-    }
-
-    async fn sends_of(&self, batch_id: BatchId) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.counted(read::sends_of(self.0.connections()?, batch_id).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn report_anchor(
-        &self,
-        report: ReportedAnchor,
-        now: Timestamp,
-    ) -> Result<ReportOutcome, StoreError> {
-        self.0.counted(self.report(&report, now).await)
-    }
+/// Sends by their ids, each with how many commitments its transaction carries: reports of one transaction are sends
+/// of their own.
+async fn outlines(
+    connection: &mut PgConnection,
+    ids: Vec<Uuid>,
+) -> sqlx::Result<HashMap<Uuid, (AnchorSend, u64)>> {
+    // The ids form one array: an `OR` with a subquery reads all anchors for each send.
+    let rest = ", LATERAL (
+             SELECT count(DISTINCT a.batch_id) AS shared_by FROM anchors a
+             WHERE a.send_id = ANY(s.send_id || ARRAY(
+                 SELECT o.send_id FROM anchor_sends o WHERE o.tx_hash = s.tx_hash AND o.chain_id = s.chain_id))) shared
+         WHERE s.send_id = ANY($1)";
+    let sql = select_sends(Depth::Outline, rest).replacen("SELECT ", "SELECT shared.shared_by, ", 1);
+    let rows = sqlx::query(AssertSqlSafe(sql)).bind(ids).fetch_all(connection).await?;
+    let outline = |row: &PgRow| {
+        let send = send(row)?;
+        Ok((send.send_id, (send, unsigned(row, "shared_by")?)))
+    };
+    rows.iter().map(outline).collect()
 }

@@ -1,4 +1,5 @@
-//! Rows of sends, and the conditions that several statements share.
+//! Rows of sends.
+//!
 //! Nothing here decides: a row that can't be read is an error, never left out.
 
 use bowline_types::{BatchId, EvmAddress, EvmHash, Timestamp};
@@ -9,41 +10,6 @@ use uuid::Uuid;
 
 use crate::tables::records::{AnchorSend, AnchorTarget, AnchorTransaction, MinedAt, SendOrigin, SendState};
 use bowline_store::tables::postgres::{corrupt, evm_hash, moment, optional, unsigned};
-
-/// That an `anchors` row called `a` is to the present target; null if there is none.
-pub(crate) const TO_PRESENT: &str = "a.chain_id = (SELECT chain_id FROM anchor_targets ORDER BY turn DESC LIMIT 1) \
-     AND a.contract = (SELECT contract FROM anchor_targets ORDER BY turn DESC LIMIT 1)";
-
-/// The update that removes a commitment's mark.
-pub(crate) const NO_MARK: &str =
-    "chain_id = NULL, chain_tx_hash = NULL, chain_block_number = NULL, anchored_at = NULL";
-
-/// The row by which a send to the present target holds the commitment `ves_commitments`, or null. The planner can't
-/// make a join of it: it would read all anchors for a few commitments.
-fn held_by() -> String {
-    format!(
-        "(SELECT a.send_id FROM anchors a
-          WHERE {TO_PRESENT} AND a.batch_id = ves_commitments.batch_id AND NOT a.void LIMIT 1)"
-    )
-}
-
-/// That a commitment is pending.
-pub(crate) fn is_pending() -> String {
-    format!("ves_commitments.anchored_at IS NULL AND {} IS NULL", held_by())
-}
-
-/// That a commitment is anchored on the present target.
-pub(crate) fn is_anchored() -> String {
-    format!("ves_commitments.anchored_at IS NOT NULL AND {} IS NOT NULL", held_by())
-}
-
-/// That the send `s` holds the commitment `ves_commitments` by the row `a`: it is under way, or gave the mark.
-pub(crate) fn holds() -> String {
-    format!(
-        "NOT a.void AND ({TO_PRESENT} OR ves_commitments.anchored_at IS NOT NULL AND s.origin = 'reported'
-             AND s.chain_id = ves_commitments.chain_id AND s.tx_hash = ves_commitments.chain_tx_hash)"
-    )
-}
 
 /// How much of a send is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,12 +95,12 @@ fn wei(text: &str, column: &str) -> sqlx::Result<u128> {
     text.parse().map_err(|_| corrupt(column, "invalid amount"))
 }
 
-pub(crate) fn address(row: &PgRow, column: &str) -> sqlx::Result<EvmAddress> {
+fn address(row: &PgRow, column: &str) -> sqlx::Result<EvmAddress> {
     let bytes: &[u8] = row.try_get(column)?;
     bytes.try_into().map(EvmAddress::new).map_err(|_| corrupt(column, "not 20 bytes"))
 }
 
 /// A word that no version of this store writes is corruption.
-pub(crate) fn word<T>(row: &PgRow, column: &str, parse: fn(&str) -> Option<T>) -> sqlx::Result<T> {
+fn word<T>(row: &PgRow, column: &str, parse: fn(&str) -> Option<T>) -> sqlx::Result<T> {
     parse(row.try_get(column)?).ok_or_else(|| corrupt(column, "unknown anchor enum value"))
 }

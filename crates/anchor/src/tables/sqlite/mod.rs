@@ -1,188 +1,142 @@
-//! Anchors: which contract they go to, calls of it on their way, and the marks on commitments.
+//! Reads of whole commitments and sends in SQLite.
 //!
-//! A mark and the send that it comes from change in one transaction. Each write of the anchoring process checks its lease
-//! first, in the same transaction.
+//! A send is read with several statements, in one transaction. What is found is bounded by the caller's limit.
 
-mod audit;
-mod read;
 mod rows;
-mod send;
-mod target;
 
-use std::ops::RangeInclusive;
+use std::collections::HashMap;
 
-use async_trait::async_trait;
-use bowline_types::{BatchId, StreamId, Timestamp};
-use rusqlite::{Connection, Transaction, TransactionBehavior};
+use bowline_http::ReadScope;
+use bowline_store::CommitmentRecord;
+use bowline_store::sql::Dialect;
+use bowline_store::tables::sqlite::{
+    AFTER_MARKS, COMMITMENT_COLUMNS, COMMITMENT_MARKS, Fixed, commitment, signed, stream_columns, stream_no,
+    unsigned,
+};
+use bowline_types::{BatchId, StreamId};
+use rusqlite::Connection;
 use uuid::Uuid;
 
-pub(crate) use self::audit::breaks;
-use crate::tables::records::{
-    AnchorBacklog, AnchorBlock, AnchorFilter, AnchorRow, AnchorSend, AnchorTarget, AnchoredEnd,
-    PendingStream, ReportOutcome, ReportedAnchor, SendChange,
-};
-use crate::tables::{ANCHORS, AnchorStore};
-use bowline_http::ReadScope;
-use bowline_store::SqliteStore;
-use bowline_store::tables::sqlite::Failure;
-use bowline_store::tables::sqlite::bump;
-use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
+use self::rows::{Depth, send, sends};
+use super::conditions::{TO_PRESENT, holds, is_pending};
+use super::records::{AnchorFilter, AnchorRow, AnchorSend};
 
-/// Anchors' tables in SQLite.
-#[derive(Debug, Clone)]
-pub(super) struct SqliteAnchors(pub(super) SqliteStore);
-
-impl SqliteAnchors {
-    /// Runs `work` in a transaction that `lease` allows.
-    async fn under<T, F>(&self, lease: &Lease, work: F) -> Result<T, StoreError>
-    where
-        T: Send + 'static,
-        F: FnOnce(&Transaction<'_>) -> Result<T, Failure> + Send + 'static,
-    {
-        let lease = lease.clone();
-        let run = move |connection: &mut Connection| {
-            let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            bowline_store::tables::sqlite::hold(&transaction, &lease)?;
-            let done = work(&transaction)?;
-            transaction.commit()?;
-            Ok(done)
-        };
-        self.0.with_writer(run).await
-    }
-
-    /// Runs `work` in a transaction, and raises the epoch of anchors with it if it says so.
-    async fn raising<T, F>(&self, work: F) -> Result<T, StoreError>
-    where
-        T: Send + 'static,
-        F: FnOnce(&Transaction<'_>) -> Result<(T, bool), Failure> + Send + 'static,
-    {
-        let changes = self.0.changes().clone();
-        let run = move |connection: &mut Connection| {
-            let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            let (done, is_news) = work(&transaction)?;
-            let epoch = if is_news { bump(&transaction, ANCHORS)? } else { 0 };
-            transaction.commit()?;
-            changes.observe(ANCHORS, epoch);
-            Ok(done)
-        };
-        self.0.with_writer(run).await
-    }
+/// Left to itself, SQLite walks the stream's whole chain.
+pub(crate) fn pending_of(
+    connection: &Connection,
+    stream: StreamId,
+    limit: usize,
+) -> rusqlite::Result<Vec<CommitmentRecord>> {
+    let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments INDEXED BY ves_commitments_unanchored
+         WHERE stream_no = ?1 AND {} ORDER BY chain_position LIMIT ?2",
+        is_pending(Dialect::Sqlite)
+    );
+    let mut statement = connection.prepare_cached(&sql)?;
+    let rows = statement.query_map((number, signed(limit as u64)), |row| commitment(row, stream))?;
+    rows.collect()
 }
 
-#[async_trait]
-impl AnchorStore for SqliteAnchors {
-    async fn anchor_target(&self) -> Result<Option<AnchorTarget>, StoreError> {
-        self.0.with_reader(|connection| target::present(connection)).await
-    }
+/// A commitment waits as long as the longest one before it in its chain: a clock that went back changes no order.
+pub(crate) fn pending(
+    connection: &mut Connection,
+    scope: ReadScope,
+    limit: usize,
+) -> rusqlite::Result<(Vec<CommitmentRecord>, u64)> {
+    let transaction = connection.transaction()?;
+    let is_pending = format!(
+        "{} AND (coalesce(?1, ?2) IS NULL OR EXISTS (SELECT 1 FROM streams s WHERE s.stream_no = ves_commitments.stream_no
+             AND (?1 IS NULL OR s.tenant_id = ?1) AND (?2 IS NULL OR s.store_id = ?2)))",
+        is_pending(Dialect::Sqlite)
+    );
+    let (tenant_id, store_id) =
+        (scope.tenant_id.map(|id| *id.as_bytes()), scope.store_id.map(|id| *id.as_bytes()));
+    let sql = format!("SELECT count(*) FROM ves_commitments WHERE {is_pending}");
+    let count = transaction.prepare_cached(&sql)?.query_row((tenant_id, store_id), |row| unsigned(row, 0))?;
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS}, tenant_id, store_id
+         FROM (SELECT batch_id AS first_id, chain_position AS first_position,
+                      max(committed_at) OVER (PARTITION BY stream_no ORDER BY chain_position) AS waits
+               FROM ves_commitments WHERE {is_pending}
+               ORDER BY waits, stream_no, chain_position LIMIT ?3)
+         CROSS JOIN ves_commitments ON batch_id = first_id
+         CROSS JOIN streams USING (stream_no) ORDER BY waits, stream_no, first_position"
+    );
+    let mut statement = transaction.prepare_cached(&sql)?;
+    let rows = statement.query_map((tenant_id, store_id, signed(limit as u64)), |row| {
+        let stream = stream_columns(row, AFTER_MARKS)?;
+        commitment(row, stream)
+    })?;
+    Ok((rows.collect::<Result<_, _>>()?, count))
+}
 
-    async fn choose_anchor_target(
-        &self,
-        lease: &Lease,
-        target: AnchorTarget,
-        now: Timestamp,
-    ) -> Result<(), StoreError> {
-        let lease = lease.clone();
-        let choose = move |transaction: &Transaction<'_>| {
-            bowline_store::tables::sqlite::hold(transaction, &lease)?;
-            Ok(((), target::choose(transaction, target, now)?))
+pub(crate) fn live_sends(connection: &mut Connection) -> rusqlite::Result<Vec<AnchorSend>> {
+    let transaction = connection.transaction()?;
+    let sql = format!(
+        "SELECT send_id FROM anchor_sends a WHERE state IN ('open', 'mined') AND {TO_PRESENT}
+         ORDER BY nonce NULLS FIRST, created_at, send_id"
+    );
+    let mut statement = transaction.prepare_cached(&sql)?;
+    let ids = statement.query_map((), |row| row.get::<_, Fixed<16>>(0))?;
+    sends(&transaction, ids)
+}
+
+pub(crate) fn sends_of(connection: &mut Connection, batch_id: BatchId) -> rusqlite::Result<Vec<AnchorSend>> {
+    let transaction = connection.transaction()?;
+    let mut statement = transaction.prepare_cached(
+        "SELECT send_id FROM anchors JOIN anchor_sends USING (send_id) WHERE batch_id = ?1
+         ORDER BY created_at, anchor_sends.rowid",
+    )?;
+    let ids = statement.query_map([batch_id.as_bytes()], |row| row.get::<_, Fixed<16>>(0))?;
+    sends(&transaction, ids)
+}
+
+pub(crate) fn anchor_rows(
+    connection: &mut Connection,
+    filter: AnchorFilter,
+) -> rusqlite::Result<Vec<AnchorRow>> {
+    let transaction = connection.transaction()?;
+    let Some(number) = stream_no(&transaction, filter.stream)? else { return Ok(Vec::new()) };
+    let sql = format!(
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS},
+                (SELECT s.send_id FROM anchors a JOIN anchor_sends s USING (send_id)
+                 WHERE a.batch_id = ves_commitments.batch_id AND {} LIMIT 1)
+         FROM ves_commitments WHERE stream_no = ?1 AND chain_position > ?2 ORDER BY chain_position LIMIT ?3",
+        holds(Dialect::Sqlite)
+    );
+    let mut statement = transaction.prepare_cached(&sql)?;
+    let page = (number, signed(filter.after), signed(filter.limit as u64));
+    let found = statement.query_map(page, |row| {
+        let held_by = row.get::<_, Option<Fixed<16>>>(AFTER_MARKS)?.map(|id| Uuid::from_bytes(id.0));
+        Ok((commitment(row, filter.stream)?, held_by))
+    })?;
+    let mut known: HashMap<Uuid, (Option<AnchorSend>, u64)> = HashMap::new();
+    let mut rows = Vec::new();
+    for row in found {
+        let (commitment, held_by) = row?;
+        let (send, shared_by) = match held_by {
+            None => (None, 0),
+            Some(id) => match known.get(&id) {
+                Some(known) => known.clone(),
+                None => {
+                    let read = (send(&transaction, id, Depth::Outline)?, shared_by(&transaction, id)?);
+                    known.insert(id, read.clone());
+                    read
+                }
+            },
         };
-        self.raising(choose).await
+        rows.push(AnchorRow { commitment, send, shared_by });
     }
+    Ok(rows)
+}
 
-    async fn pending_streams(&self, limit: usize) -> Result<Vec<PendingStream>, StoreError> {
-        self.0.with_reader(move |connection| read::pending_streams(connection, limit)).await
-    }
-
-    async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError> {
-        self.0.with_reader(move |connection| read::pending_of(connection, stream, limit)).await
-    }
-
-    async fn pending(
-        &self,
-        scope: ReadScope,
-        limit: usize,
-    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.0.with_reader(move |connection| read::pending(connection, scope, limit)).await
-    }
-
-    async fn wake_anchoring(&self) -> Result<(), StoreError> {
-        self.raising(|_| Ok(((), true))).await
-    }
-
-    async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError> {
-        self.0.with_reader(|connection| read::backlog(connection)).await
-    }
-
-    async fn record_send(&self, lease: &Lease, send: AnchorSend) -> Result<(), StoreError> {
-        self.under(lease, move |transaction| send::record(transaction, &send)).await
-    }
-
-    async fn change_send(
-        &self,
-        lease: &Lease,
-        send_id: Uuid,
-        change: SendChange,
-        now: Timestamp,
-    ) -> Result<(), StoreError> {
-        self.under(lease, move |transaction| send::change(transaction, send_id, &change, now)).await
-    }
-
-    async fn live_sends(&self) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.with_reader(read::live_sends).await
-    }
-
-    async fn anchored_ends(
-        &self,
-        after: Option<StreamId>,
-        limit: usize,
-    ) -> Result<Vec<AnchoredEnd>, StoreError> {
-        self.0.with_reader(move |connection| read::anchored_ends(connection, after, limit)).await
-    }
-
-    async fn unmark_anchors(
-        &self,
-        lease: &Lease,
-        stream: StreamId,
-        positions: RangeInclusive<u64>,
-        reason: &str,
-        now: Timestamp,
-    ) -> Result<u64, StoreError> {
-        let reason = reason.to_owned();
-        self.under(lease, move |transaction| send::unmark(transaction, stream, &positions, &reason, now))
-            .await
-    }
-
-    async fn block_anchors(&self, lease: &Lease, block: AnchorBlock) -> Result<(), StoreError> {
-        self.under(lease, move |transaction| target::block(transaction, &block)).await
-    }
-
-    async fn unblock_anchors(&self, stream: Option<StreamId>) -> Result<u64, StoreError> {
-        self.raising(move |transaction| Ok((target::unblock(transaction, stream)?, true))).await
-    }
-
-    async fn anchor_blocks(&self, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
-        self.0.with_reader(move |connection| target::blocks(connection, limit)).await
-    }
-
-    async fn anchor_rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
-        self.0.with_reader(move |connection| read::anchor_rows(connection, filter)).await
-    }
-
-    async fn sends_of(&self, batch_id: BatchId) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.with_reader(move |connection| read::sends_of(connection, batch_id)).await
-    }
-
-    async fn report_anchor(
-        &self,
-        report: ReportedAnchor,
-        now: Timestamp,
-    ) -> Result<ReportOutcome, StoreError> {
-        let record = move |connection: &mut Connection| {
-            let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            let outcome = send::report(&transaction, &report, now)?;
-            transaction.commit()?;
-            Ok(outcome)
-        };
-        self.0.with_writer(record).await
-    }
+/// How many commitments the send's transaction carries: reports of one transaction are sends of their own.
+fn shared_by(connection: &Connection, send_id: Uuid) -> rusqlite::Result<u64> {
+    let mut statement = connection.prepare_cached(
+        "SELECT count(DISTINCT batch_id) FROM anchors WHERE send_id = ?1 OR send_id IN (
+             SELECT other.send_id FROM anchor_sends s JOIN anchor_sends other
+             ON other.tx_hash = s.tx_hash AND other.chain_id = s.chain_id WHERE s.send_id = ?1)",
+    )?;
+    statement.query_row([send_id.as_bytes()], |row| unsigned(row, 0))
 }

@@ -1,4 +1,5 @@
-//! Rows of sends, and the conditions that several statements share.
+//! Rows of sends.
+//!
 //! Nothing here decides: a row that can't be read is an error, never left out.
 
 use bowline_types::{BatchId, EvmAddress, EvmHash, Timestamp};
@@ -7,35 +8,10 @@ use uuid::Uuid;
 
 use crate::tables::records::{AnchorSend, AnchorTarget, AnchorTransaction, MinedAt, SendOrigin, SendState};
 use bowline_store::StoreError;
-use bowline_store::tables::sqlite::Failure;
 use bowline_store::tables::sqlite::{Fixed, fixed, moment, optional, unsigned};
-
-/// That an `anchors` row called `a` is to the present target; null if there is none.
-pub(crate) const TO_PRESENT: &str = "a.chain_id = (SELECT chain_id FROM anchor_targets ORDER BY turn DESC LIMIT 1) \
-     AND a.contract = (SELECT contract FROM anchor_targets ORDER BY turn DESC LIMIT 1)";
-
-/// The update that removes a commitment's mark.
-pub(crate) const NO_MARK: &str =
-    "chain_id = NULL, chain_tx_hash = NULL, chain_block_number = NULL, anchored_at = NULL";
 
 const COLUMNS: &str = "send_id, chain_id, contract, origin, sender, nonce, call, gas_limit, state, created_at, tx_hash, \
      block_number, block_hash, gas_used, gas_price, settled_at, reason";
-
-/// That a commitment is pending.
-pub(crate) fn is_pending() -> String {
-    format!(
-        "ves_commitments.anchored_at IS NULL AND NOT EXISTS (
-             SELECT 1 FROM anchors a WHERE {TO_PRESENT} AND a.batch_id = ves_commitments.batch_id AND a.void = 0)"
-    )
-}
-
-/// That the send `s` holds the commitment `ves_commitments` by the row `a`: it is under way, or gave the mark.
-pub(crate) fn holds() -> String {
-    format!(
-        "a.void = 0 AND ({TO_PRESENT} OR ves_commitments.anchored_at IS NOT NULL AND s.origin = 'reported'
-             AND s.chain_id = ves_commitments.chain_id AND s.tx_hash = ves_commitments.chain_tx_hash)"
-    )
-}
 
 /// How much of a send is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +26,7 @@ pub(crate) fn send(
     connection: &Connection,
     send_id: Uuid,
     depth: Depth,
-) -> Result<Option<AnchorSend>, Failure> {
+) -> rusqlite::Result<Option<AnchorSend>> {
     let sql = format!("SELECT {COLUMNS} FROM anchor_sends WHERE send_id = ?1");
     let found = connection
         .prepare_cached(&sql)?
@@ -66,7 +42,7 @@ pub(crate) fn send(
 pub(crate) fn sends(
     connection: &Connection,
     ids: impl Iterator<Item = rusqlite::Result<Fixed<16>>>,
-) -> Result<Vec<AnchorSend>, Failure> {
+) -> rusqlite::Result<Vec<AnchorSend>> {
     let ids = ids.collect::<rusqlite::Result<Vec<_>>>()?;
     ids.into_iter()
         .filter_map(|id| send(connection, Uuid::from_bytes(id.0), Depth::Whole).transpose())
@@ -77,7 +53,7 @@ fn transactions(
     connection: &Connection,
     send_id: Uuid,
     depth: Depth,
-) -> Result<Vec<AnchorTransaction>, Failure> {
+) -> rusqlite::Result<Vec<AnchorTransaction>> {
     let mut statement = connection.prepare_cached(
         "SELECT tx_hash, CASE WHEN ?2 THEN raw ELSE x'' END, fee_max, tip, recorded_at
          FROM anchor_transactions WHERE send_id = ?1 ORDER BY ordinal",
@@ -91,14 +67,14 @@ fn transactions(
             recorded_at: moment(row, 4)?,
         })
     })?;
-    Ok(rows.collect::<Result<_, _>>()?)
+    rows.collect()
 }
 
-fn batch_ids(connection: &Connection, send_id: Uuid) -> Result<Vec<BatchId>, Failure> {
+fn batch_ids(connection: &Connection, send_id: Uuid) -> rusqlite::Result<Vec<BatchId>> {
     let mut statement =
         connection.prepare_cached("SELECT batch_id FROM anchors WHERE send_id = ?1 ORDER BY ordinal")?;
     let rows = statement.query_map([send_id.as_bytes()], |row| fixed(row, 0).map(BatchId::from_bytes))?;
-    Ok(rows.collect::<Result<_, _>>()?)
+    rows.collect()
 }
 
 fn outline(row: &Row<'_>, depth: Depth) -> rusqlite::Result<AnchorSend> {
@@ -137,7 +113,7 @@ fn hash(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<EvmHash>> {
 }
 
 /// A word that no version of this store writes is corruption.
-pub(crate) fn word<T>(row: &Row<'_>, column: usize, parse: fn(&str) -> Option<T>) -> rusqlite::Result<T> {
+fn word<T>(row: &Row<'_>, column: usize, parse: fn(&str) -> Option<T>) -> rusqlite::Result<T> {
     let word: String = row.get(column)?;
     parse(&word).ok_or_else(|| unreadable(column, format!("unknown anchor enum value `{word}`")))
 }

@@ -1,0 +1,67 @@
+//! Where marks and sends tell different things.
+
+use bowline_store::sql::{Dialect, by_engine};
+use bowline_store::tables::sqlite::stream_no;
+use bowline_store::{Snapshot, SnapshotConnection, StoreError};
+use bowline_types::StreamId;
+
+use super::conditions::{TO_PRESENT, holds, not_void};
+use super::records::AnchorBreak;
+
+/// Marks that no anchored send gave, and anchored sends whose commitments carry no mark.
+pub(crate) async fn breaks(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<AnchorBreak>, StoreError> {
+    let number = match (snapshot.connection(), of) {
+        (SnapshotConnection::Sqlite(file), Some(stream)) => {
+            file.run(move |connection| Ok(stream_no(connection, stream)?)).await?
+        }
+        _ => None,
+    };
+    let mut breaks = Vec::new();
+    for (select, is_marked) in [(by_engine(marked), true), (by_engine(unmarked), false)] {
+        let select = select.bind(of.map(|stream| stream.tenant_id)).bind(of.map(|stream| stream.store_id));
+        for row in select.bind(number).bind(limit).read_in(snapshot).await? {
+            let place = match row.get("sequence_start")? {
+                Some(start) => Some((row.stream()?, start)),
+                None => None,
+            };
+            breaks.push(AnchorBreak { place, batch_id: row.get("batch_id")?, is_marked });
+        }
+    }
+    Ok(breaks)
+}
+
+fn marked(dialect: Dialect) -> String {
+    format!(
+        "SELECT tenant_id, store_id, sequence_start, batch_id FROM ves_commitments {}
+         WHERE anchored_at IS NOT NULL AND {} AND NOT EXISTS (
+             SELECT 1 FROM anchors a JOIN anchor_sends s USING (send_id)
+             WHERE a.batch_id = ves_commitments.batch_id AND {} AND s.state = 'anchored'
+               AND s.chain_id = ves_commitments.chain_id AND s.tx_hash {} ves_commitments.chain_tx_hash) LIMIT $4",
+        dialect.pick("JOIN streams USING (stream_no)", ""),
+        of_stream(dialect),
+        holds(dialect),
+        dialect.pick("IS", "IS NOT DISTINCT FROM")
+    )
+}
+
+fn unmarked(dialect: Dialect) -> String {
+    format!(
+        "SELECT tenant_id, store_id, sequence_start, a.batch_id FROM anchors a JOIN anchor_sends s USING (send_id)
+         LEFT JOIN ves_commitments ON ves_commitments.batch_id = a.batch_id {}
+         WHERE {} AND s.state = 'anchored' AND {TO_PRESENT} AND ves_commitments.anchored_at IS NULL AND {} LIMIT $4",
+        dialect.pick("LEFT JOIN streams USING (stream_no)", ""),
+        not_void(dialect),
+        of_stream(dialect)
+    )
+}
+
+fn of_stream(dialect: Dialect) -> &'static str {
+    dialect.pick(
+        "($1 IS NULL OR ves_commitments.stream_no = $3)",
+        "($1::uuid IS NULL OR (ves_commitments.tenant_id = $1 AND ves_commitments.store_id = $2))",
+    )
+}

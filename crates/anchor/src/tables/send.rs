@@ -1,0 +1,284 @@
+//! Sends: recorded, changed, reported, and the marks that follow from them.
+//!
+//! Whether a change fits is decided by `outbox`; nothing here asks a chain. On PostgreSQL, locks on the commitments' rows order
+//! the writes of the anchoring process and the reports of external services.
+
+use std::ops::RangeInclusive;
+
+use bowline_store::sql::{Dialect, Failure, Statement, decode, only, sql};
+use bowline_store::tables::postgres::refuse;
+use bowline_store::tables::sqlite::{commitment_by_id, stream_no};
+use bowline_store::{Lease, StoreError, Tx, TxConnection};
+use bowline_types::{EvmAddress, EvmHash, StreamId, Timestamp};
+use uuid::Uuid;
+
+use super::conditions::{MARK, NO_MARK, TO_PRESENT, holds, not_void};
+use super::outbox::{Reportable, answer, applies, chain_column, check_new, no_send, reported_send, unfit};
+use super::postgres::lock_commitment;
+use super::records::{
+    AnchorSend, AnchorTarget, AnchorTransaction, MinedAt, ReportOutcome, ReportedAnchor, SendChange,
+    SendState,
+};
+use super::target::{present_in, with_target};
+
+pub(super) async fn record(tx: &mut Tx<'_>, lease: Lease, send: AnchorSend) -> Result<(), Failure> {
+    tx.hold(&lease).await?;
+    check_new(&send, present_in(tx).await?)?;
+    if tx.dialect() == Dialect::Postgres {
+        // A concurrent report of an anchor waits.
+        let lock = "SELECT 1 FROM ves_commitments WHERE batch_id = ANY($1) AND anchored_at IS NULL
+             ORDER BY batch_id FOR NO KEY UPDATE";
+        let fit = sql(lock).bind(batch_ids(&send)).query(tx).await?.len();
+        if fit != send.batch_ids.len() {
+            return Err(unfit(&send, fit as u64).into());
+        }
+    }
+    write(tx, &send).await
+}
+
+/// Writes a send with its transactions and commitments. On SQLite, each commitment is checked here, unless the send is a report.
+async fn write(tx: &mut Tx<'_>, send: &AnchorSend) -> Result<(), Failure> {
+    let insert = sql(
+        "INSERT INTO anchor_sends VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)",
+    );
+    let insert = with_target(insert.bind(send.send_id), send.target)
+        .bind(send.origin.as_str())
+        .bind(&send.sender.as_bytes()[..])
+        .bind(send.nonce)
+        .bind(send.call.as_slice())
+        .bind(send.gas_limit)
+        .bind(send.state.as_str())
+        .bind(send.created_at);
+    with_mined(insert, send.mined).bind(send.settled_at).bind(send.reason.as_ref()).execute(tx).await?;
+    for new in &send.transactions {
+        sign(tx, send.send_id, new).await?;
+    }
+    if tx.dialect() == Dialect::Postgres {
+        let hold = "INSERT INTO anchors SELECT $1, id, $3, $4, ordinal - 1, false
+             FROM UNNEST($2::uuid[]) WITH ORDINALITY AS held (id, ordinal)";
+        let hold = sql(hold).bind(send.send_id).bind(batch_ids(send));
+        return with_target(hold, send.target).execute(tx).await.map(drop);
+    }
+    for (ordinal, &batch_id) in send.batch_ids.iter().enumerate() {
+        let free =
+            sql("SELECT 1 FROM ves_commitments WHERE batch_id = $1 AND anchored_at IS NULL").bind(batch_id);
+        // Only a report is written as anchored, and its commitment was just read.
+        if send.state != SendState::Anchored && free.query_one(tx).await?.is_none() {
+            return Err(unfit(send, ordinal as u64).into());
+        }
+        let hold =
+            sql("INSERT INTO anchors VALUES ($1, $2, $3, $4, $5, 0)").bind(send.send_id).bind(batch_id);
+        with_target(hold, send.target).bind(ordinal).execute(tx).await?;
+    }
+    Ok(())
+}
+
+fn batch_ids(send: &AnchorSend) -> Vec<Uuid> {
+    send.batch_ids.iter().map(|id| id.uuid()).collect()
+}
+
+/// Adds `tx_hash`, `block_number`, `block_hash`, `gas_used` and `gas_price` as the next parameters.
+fn with_mined(statement: Statement, mined: Option<MinedAt>) -> Statement {
+    statement
+        .bind(mined.and_then(|at| at.tx_hash).map(bytes))
+        .bind(mined.map(|at| at.block_number))
+        .bind(mined.and_then(|at| at.block_hash).map(bytes))
+        .bind(mined.and_then(|at| at.gas_used))
+        .bind(mined.and_then(|at| at.gas_price).map(|price| price.to_string()))
+}
+
+fn bytes(hash: EvmHash) -> Vec<u8> {
+    hash.as_bytes().to_vec()
+}
+
+async fn sign(tx: &mut Tx<'_>, send_id: Uuid, new: &AnchorTransaction) -> Result<(), Failure> {
+    let insert = "INSERT INTO anchor_transactions
+         SELECT $1, $2, count(*), $3, $4, $5, $6 FROM anchor_transactions WHERE send_id = $2";
+    let insert = sql(insert).bind(bytes(new.tx_hash)).bind(send_id).bind(new.raw.as_slice());
+    insert
+        .bind(new.fee_max.to_string())
+        .bind(new.tip.to_string())
+        .bind(new.recorded_at)
+        .execute(tx)
+        .await
+        .map(drop)
+}
+
+pub(super) async fn change(
+    tx: &mut Tx<'_>,
+    lease: Lease,
+    send_id: Uuid,
+    change: SendChange,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    tx.hold(&lease).await?;
+    let lock = tx.dialect().pick("", "FOR NO KEY UPDATE");
+    let select = sql(format!("SELECT state FROM anchor_sends WHERE send_id = $1 {lock}")).bind(send_id);
+    let word: String = select.query_one(tx).await?.ok_or_else(|| no_send(send_id))?.get("state")?;
+    let state = SendState::parse(&word)
+        .ok_or_else(|| StoreError::damaged(format!("unknown anchor enum value `{word}`")))?;
+    if !applies(send_id, state, &change)? {
+        return Ok(());
+    }
+    match change {
+        SendChange::Replaced(new) => sign(tx, send_id, &new).await,
+        SendChange::Mined(at) => set_mined(tx, send_id, SendState::Mined, Some(at)).await,
+        SendChange::Reopened => set_mined(tx, send_id, SendState::Open, None).await,
+        SendChange::Anchored => settle(tx, send_id, now).await,
+        SendChange::Void(reason) => void(tx, send_id, &reason, now).await,
+    }
+}
+
+async fn set_mined(
+    tx: &mut Tx<'_>,
+    send_id: Uuid,
+    state: SendState,
+    mined: Option<MinedAt>,
+) -> Result<(), Failure> {
+    let update =
+        "UPDATE anchor_sends SET state = $2, tx_hash = $3, block_number = $4, block_hash = $5, gas_used = $6,
+             gas_price = $7
+         WHERE send_id = $1";
+    with_mined(sql(update).bind(send_id).bind(state.as_str()), mined).execute(tx).await.map(drop)
+}
+
+/// Marks a final send's commitments, and deletes its call and its transactions.
+async fn settle(tx: &mut Tx<'_>, send_id: Uuid, now: Timestamp) -> Result<(), Failure> {
+    let (empty, not_void) = (no_bytes(tx.dialect()), not_void(tx.dialect()));
+    let settle = format!(
+        "UPDATE anchor_sends SET state = 'anchored', settled_at = $2, call = {empty} WHERE send_id = $1"
+    );
+    sql(settle).bind(send_id).bind(now).execute(tx).await?;
+    sql("DELETE FROM anchor_transactions WHERE send_id = $1").bind(send_id).execute(tx).await?;
+    let mark = format!(
+        "UPDATE ves_commitments SET {MARK} FROM anchor_sends s
+         WHERE s.send_id = $1
+           AND ves_commitments.batch_id IN (SELECT a.batch_id FROM anchors a WHERE a.send_id = $1 AND {not_void})"
+    );
+    sql(mark).bind(send_id).execute(tx).await.map(drop)
+}
+
+async fn void(tx: &mut Tx<'_>, send_id: Uuid, reason: &str, now: Timestamp) -> Result<(), Failure> {
+    let void = "UPDATE anchor_sends SET state = 'void', settled_at = $2, reason = $3 WHERE send_id = $1";
+    sql(void).bind(send_id).bind(now).bind(reason).execute(tx).await?;
+    // The rows stay for operators to see; the bytes go, since a void send is never broadcast again.
+    let empty = no_bytes(tx.dialect());
+    for (table, column, value) in
+        [("anchors", "void", "true"), ("anchor_sends", "call", empty), ("anchor_transactions", "raw", empty)]
+    {
+        sql(format!("UPDATE {table} SET {column} = {value} WHERE send_id = $1"))
+            .bind(send_id)
+            .execute(tx)
+            .await?;
+    }
+    Ok(())
+}
+
+fn no_bytes(dialect: Dialect) -> &'static str {
+    dialect.pick("x''", "''")
+}
+
+/// The commitments of a stream that a chain has lost.
+pub(super) struct Lost {
+    pub(super) stream: StreamId,
+    /// Everything at these positions of its chain.
+    pub(super) positions: RangeInclusive<u64>,
+    pub(super) reason: String,
+}
+
+/// Removes marks, and the rows that gave them.
+pub(super) async fn unmark(
+    tx: &mut Tx<'_>,
+    lease: Lease,
+    lost: Lost,
+    now: Timestamp,
+) -> Result<u64, Failure> {
+    tx.hold(&lease).await?;
+    let number = match tx.connection() {
+        TxConnection::Sqlite(connection) => match stream_no(connection, lost.stream)? {
+            None => return Ok(0),
+            number => number,
+        },
+        TxConnection::Postgres(_) => None,
+    };
+    let statement = |text: String| {
+        sql(text)
+            .bind_stream(lost.stream)
+            .bind(number)
+            .bind(*lost.positions.start())
+            .bind(*lost.positions.end())
+    };
+    let dialect = tx.dialect();
+    let marked = format!(
+        "{} AND chain_position BETWEEN $4 AND $5 AND anchored_at IS NOT NULL",
+        dialect.pick("stream_no = $3", "tenant_id = $1 AND store_id = $2")
+    );
+    let free = format!(
+        "UPDATE anchors SET void = true WHERE (send_id, batch_id) IN (
+             SELECT a.send_id, a.batch_id FROM ves_commitments JOIN anchors a USING (batch_id)
+             JOIN anchor_sends s USING (send_id) WHERE {marked} AND {})",
+        holds(dialect)
+    );
+    statement(free).execute(tx).await?;
+    let void = format!(
+        "UPDATE anchor_sends SET state = 'void', reason = $6, settled_at = $7
+         WHERE state = 'anchored' AND send_id IN (
+             SELECT a.send_id FROM ves_commitments JOIN anchors a USING (batch_id) WHERE {marked} AND {})
+         AND NOT EXISTS (SELECT 1 FROM anchors a WHERE a.send_id = anchor_sends.send_id AND {})",
+        dialect.pick("a.void = 1", "a.void"),
+        not_void(dialect)
+    );
+    statement(void).bind(&lost.reason).bind(now).execute(tx).await?;
+    statement(format!("UPDATE ves_commitments SET {NO_MARK} WHERE {marked}")).execute(tx).await
+}
+
+pub(super) async fn report(
+    tx: &mut Tx<'_>,
+    report: ReportedAnchor,
+    now: Timestamp,
+) -> Result<ReportOutcome, Failure> {
+    chain_column(report.chain_id)?;
+    let Some(known) = reportable(tx, report).await? else { return Ok(ReportOutcome::NoCommitment) };
+    if let Some(outcome) = answer(&known, &report) {
+        return Ok(outcome);
+    }
+    if known.earlier.is_none() {
+        let send = reported_send(&report, now);
+        write(tx, &send).await?;
+        let update =
+            sql("UPDATE anchor_sends SET tx_hash = $2, block_number = $3, gas_used = $4 WHERE send_id = $1");
+        let update = update.bind(send.send_id).bind(bytes(report.tx_hash));
+        update.bind(report.block_number).bind(report.gas_used).execute(tx).await?;
+    }
+    let mark = "UPDATE ves_commitments SET chain_id = $2, chain_tx_hash = $3, chain_block_number = $4, anchored_at = $5
+         WHERE batch_id = $1";
+    let mark = sql(mark).bind(report.batch_id).bind(report.chain_id).bind(bytes(report.tx_hash));
+    mark.bind(report.block_number).bind(now).execute(tx).await?;
+    Ok(ReportOutcome::Recorded)
+}
+
+/// None if there is no such commitment.
+async fn reportable(tx: &mut Tx<'_>, report: ReportedAnchor) -> Result<Option<Reportable>, Failure> {
+    let commitment = match tx.connection() {
+        TxConnection::Sqlite(connection) => commitment_by_id(connection, report.batch_id)?,
+        TxConnection::Postgres(connection) => {
+            lock_commitment(connection, report.batch_id).await.map_err(|error| refuse(&error))?
+        }
+    };
+    let Some(commitment) = commitment else { return Ok(None) };
+    let not_void = not_void(tx.dialect());
+    // Without a target nothing is held.
+    let held = format!(
+        "SELECT EXISTS (SELECT 1 FROM anchors a WHERE a.batch_id = $1 AND {not_void} AND {TO_PRESENT}) AS held"
+    );
+    let is_held = only(sql(held).bind(report.batch_id).query(tx).await?)?.get("held")?;
+    let earlier = format!(
+        "SELECT s.tx_hash FROM anchors a JOIN anchor_sends s USING (send_id)
+         WHERE a.chain_id = $1 AND a.contract = $2 AND a.batch_id = $3 AND {not_void}"
+    );
+    let reported = AnchorTarget { chain_id: report.chain_id, contract: EvmAddress::default() };
+    let earlier = with_target(sql(earlier), reported).bind(report.batch_id).query(tx).await?;
+    let earlier =
+        decode(&earlier, |row| Ok(row.get::<Option<[u8; 32]>>("tx_hash")?.map(EvmHash::new)))?.pop();
+    Ok(Some(Reportable { mark: commitment.anchor, is_held, earlier }))
+}

@@ -1,0 +1,146 @@
+//! [`AnchorStore`] on either engine.
+//!
+//! A mark and the send that it comes from change in one transaction. Each write of the anchoring process first holds its lease,
+//! in the same transaction: a takeover waits for the write, and a write after a takeover is refused.
+
+use std::ops::RangeInclusive;
+
+use async_trait::async_trait;
+use bowline_http::ReadScope;
+use bowline_store::{CommitmentRecord, Engine, Lease, StoreError, reading};
+use bowline_types::{BatchId, StreamId, Timestamp};
+use uuid::Uuid;
+
+use super::records::{
+    AnchorBacklog, AnchorBlock, AnchorFilter, AnchorRow, AnchorSend, AnchorTarget, AnchoredEnd,
+    PendingStream, ReportOutcome, ReportedAnchor, SendChange,
+};
+use super::{ANCHORS, AnchorStore, postgres, progress, send, sqlite, target};
+
+/// Anchors' tables.
+#[derive(Debug, Clone)]
+pub(super) struct Anchors(pub(super) Engine);
+
+impl Anchors {
+    /// Counts a failed read on PostgreSQL, where it may start a probe of the database. Transactions count their own.
+    fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        match &self.0 {
+            Engine::Sqlite(_) => result,
+            Engine::Postgres(store) => store.counted(result),
+        }
+    }
+}
+
+#[async_trait]
+impl AnchorStore for Anchors {
+    async fn anchor_target(&self) -> Result<Option<AnchorTarget>, StoreError> {
+        self.counted(target::present(&self.0).await)
+    }
+
+    async fn choose_anchor_target(
+        &self,
+        lease: &Lease,
+        target: AnchorTarget,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let lease = lease.clone();
+        self.0.transact(move |tx| Box::pin(target::choose(tx, lease, target, now))).await
+    }
+
+    async fn pending_streams(&self, limit: usize) -> Result<Vec<PendingStream>, StoreError> {
+        self.counted(progress::pending_streams(&self.0, limit).await)
+    }
+
+    async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError> {
+        self.counted(reading!(&self.0, pending_of(stream, limit)))
+    }
+
+    async fn pending(
+        &self,
+        scope: ReadScope,
+        limit: usize,
+    ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
+        self.counted(reading!(&self.0, pending(scope, limit)))
+    }
+
+    async fn wake_anchoring(&self) -> Result<(), StoreError> {
+        let woken = self.0.transact(|tx| {
+            tx.raise(ANCHORS);
+            Box::pin(async { Ok(()) })
+        });
+        woken.await
+    }
+
+    async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError> {
+        self.counted(progress::backlog(&self.0).await)
+    }
+
+    async fn record_send(&self, lease: &Lease, send: AnchorSend) -> Result<(), StoreError> {
+        let lease = lease.clone();
+        self.0.transact(move |tx| Box::pin(send::record(tx, lease, send))).await
+    }
+
+    async fn change_send(
+        &self,
+        lease: &Lease,
+        send_id: Uuid,
+        change: SendChange,
+        now: Timestamp,
+    ) -> Result<(), StoreError> {
+        let lease = lease.clone();
+        self.0.transact(move |tx| Box::pin(send::change(tx, lease, send_id, change, now))).await
+    }
+
+    async fn live_sends(&self) -> Result<Vec<AnchorSend>, StoreError> {
+        self.counted(reading!(&self.0, live_sends()))
+    }
+
+    async fn anchored_ends(
+        &self,
+        after: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<AnchoredEnd>, StoreError> {
+        self.counted(progress::anchored_ends(&self.0, after, limit).await)
+    }
+
+    async fn unmark_anchors(
+        &self,
+        lease: &Lease,
+        stream: StreamId,
+        positions: RangeInclusive<u64>,
+        reason: &str,
+        now: Timestamp,
+    ) -> Result<u64, StoreError> {
+        let (lease, lost) = (lease.clone(), send::Lost { stream, positions, reason: reason.to_owned() });
+        self.0.transact(move |tx| Box::pin(send::unmark(tx, lease, lost, now))).await
+    }
+
+    async fn block_anchors(&self, lease: &Lease, block: AnchorBlock) -> Result<(), StoreError> {
+        let lease = lease.clone();
+        self.0.transact(move |tx| Box::pin(target::block(tx, lease, block))).await
+    }
+
+    async fn unblock_anchors(&self, stream: Option<StreamId>) -> Result<u64, StoreError> {
+        self.0.transact(move |tx| Box::pin(target::unblock(tx, stream))).await
+    }
+
+    async fn anchor_blocks(&self, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
+        self.counted(target::blocks(&self.0, limit).await)
+    }
+
+    async fn anchor_rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
+        self.counted(reading!(&self.0, anchor_rows(filter)))
+    }
+
+    async fn sends_of(&self, batch_id: BatchId) -> Result<Vec<AnchorSend>, StoreError> {
+        self.counted(reading!(&self.0, sends_of(batch_id)))
+    }
+
+    async fn report_anchor(
+        &self,
+        report: ReportedAnchor,
+        now: Timestamp,
+    ) -> Result<ReportOutcome, StoreError> {
+        self.0.transact(move |tx| Box::pin(send::report(tx, report, now))).await
+    }
+}

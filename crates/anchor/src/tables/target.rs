@@ -1,0 +1,161 @@
+//! The contract that anchors go to, and the streams that it refuses.
+//!
+//! Whether an address is the right one is not known here, only which one was chosen.
+
+use bowline_store::sql::{Dialect, Failure, Row, Statement, by_engine, decode, dialects, sql};
+use bowline_store::tables::{postgres::seize, sqlite::stream_no};
+use bowline_store::{Engine, Lease, StoreError, Tx, TxConnection};
+use bowline_types::{EvmAddress, StreamId, Timestamp};
+
+use super::ANCHORS;
+use super::conditions::{MARK, NO_MARK, not_void};
+use super::outbox::{OTHER_TARGET, chain_column, no_stream};
+use super::records::{AnchorBlock, AnchorTarget};
+
+const PRESENT: &str = "SELECT chain_id, contract FROM anchor_targets ORDER BY turn DESC LIMIT 1";
+
+/// The one that was chosen last.
+pub(super) async fn present(engine: &Engine) -> Result<Option<AnchorTarget>, StoreError> {
+    Ok(decode(&sql(PRESENT).read(engine).await?, target)?.pop())
+}
+
+/// The same within a transaction.
+pub(super) async fn present_in(tx: &mut Tx<'_>) -> Result<Option<AnchorTarget>, Failure> {
+    Ok(decode(&sql(PRESENT).query(tx).await?, target)?.pop())
+}
+
+fn target(row: &Row) -> Result<AnchorTarget, StoreError> {
+    Ok(AnchorTarget { chain_id: row.get("chain_id")?, contract: EvmAddress::new(row.get("contract")?) })
+}
+
+/// Adds the chain and the contract as the next two parameters.
+pub(super) fn with_target(statement: Statement, target: AnchorTarget) -> Statement {
+    statement.bind(target.chain_id).bind(&target.contract.as_bytes()[..])
+}
+
+/// Chooses it, and raises [`ANCHORS`] if another one was chosen before. Nothing else is written under the lease meanwhile.
+pub(super) async fn choose(
+    tx: &mut Tx<'_>,
+    lease: Lease,
+    new: AnchorTarget,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    match tx.connection() {
+        TxConnection::Sqlite(_) => tx.hold(&lease).await?,
+        TxConnection::Postgres(connection) => seize(connection, &lease).await?,
+    }
+    let before = present_in(tx).await?;
+    if before == Some(new) {
+        return Ok(());
+    }
+    chain_column(new.chain_id)?;
+    let insert = by_engine(|dialect| {
+        format!(
+            "INSERT INTO anchor_targets (chain_id, contract, turn, chosen_at)
+             SELECT $1, $2, coalesce(max(turn), 0) + 1, $3 FROM anchor_targets {}
+             ON CONFLICT (chain_id, contract) DO UPDATE SET turn = excluded.turn, chosen_at = excluded.chosen_at",
+            dialect.pick("WHERE true", "")
+        )
+    });
+    with_target(insert, new).bind(now).execute(tx).await?;
+    if tx.dialect() == Dialect::Postgres {
+        // No time limit: this writes every commitment that has a mark, once in a contract's life.
+        sql("SET LOCAL statement_timeout = 0").execute(tx).await?;
+    }
+    // Before the first contract is chosen, an external anchoring service may have reported anchors, which have marks.
+    leave(tx, before.unwrap_or(new), now).await?;
+    arrive(tx, new).await?;
+    if before.is_some() {
+        tx.raise(ANCHORS);
+    }
+    Ok(())
+}
+
+/// Voids sends to the old target, and removes every mark.
+async fn leave(tx: &mut Tx<'_>, old: AnchorTarget, now: Timestamp) -> Result<(), Failure> {
+    let live = "state IN ('open', 'mined') AND chain_id = $1 AND contract = $2";
+    if tx.dialect() == Dialect::Sqlite {
+        let free = format!(
+            "UPDATE anchors SET void = 1 WHERE void = 0 AND send_id IN (SELECT send_id FROM anchor_sends WHERE {live})"
+        );
+        with_target(sql(free), old).execute(tx).await?;
+    }
+    let void = format!("UPDATE anchor_sends SET state = 'void', reason = $3, settled_at = $4 WHERE {live}");
+    let void_and_free = format!(
+        "WITH voided AS ({void} RETURNING send_id)
+         UPDATE anchors SET void = true WHERE NOT void AND send_id IN (SELECT send_id FROM voided)"
+    );
+    with_target(dialects(void, void_and_free), old).bind(OTHER_TARGET).bind(now).execute(tx).await?;
+    sql("DELETE FROM anchor_blocks").execute(tx).await?;
+    sql(format!("UPDATE ves_commitments SET {NO_MARK} WHERE anchored_at IS NOT NULL"))
+        .execute(tx)
+        .await
+        .map(drop)
+}
+
+/// Marks what is anchored on the new target.
+async fn arrive(tx: &mut Tx<'_>, new: AnchorTarget) -> Result<(), Failure> {
+    let mark = format!(
+        "UPDATE ves_commitments SET {MARK} FROM anchors a JOIN anchor_sends s USING (send_id)
+         WHERE a.batch_id = ves_commitments.batch_id AND a.chain_id = $1 AND a.contract = $2 AND {}
+           AND s.state = 'anchored'",
+        not_void(tx.dialect())
+    );
+    with_target(sql(mark), new).execute(tx).await.map(drop)
+}
+
+pub(super) async fn block(tx: &mut Tx<'_>, lease: Lease, block: AnchorBlock) -> Result<(), Failure> {
+    tx.hold(&lease).await?;
+    let values = |insert: Statement| {
+        insert.bind(block.batch_id).bind(&block.code).bind(&block.message).bind(block.since)
+    };
+    if let TxConnection::Sqlite(connection) = tx.connection() {
+        let number = stream_no(connection, block.stream)?.ok_or_else(|| no_stream(&block))?;
+        let insert = sql("INSERT INTO anchor_blocks VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING");
+        return values(insert.bind(number)).execute(tx).await.map(drop);
+    }
+    let insert =
+        "WITH known AS (SELECT tenant_id, store_id FROM streams WHERE tenant_id = $1 AND store_id = $2),
+              blocked AS (INSERT INTO anchor_blocks SELECT tenant_id, store_id, $3, $4, $5, $6 FROM known
+                          ON CONFLICT DO NOTHING)
+         SELECT 1 FROM known";
+    let known = values(sql(insert).bind_stream(block.stream)).query_one(tx).await?;
+    known.map(drop).ok_or_else(|| no_stream(&block).into())
+}
+
+/// Returns how many there were.
+pub(super) async fn unblock(tx: &mut Tx<'_>, of: Option<StreamId>) -> Result<u64, Failure> {
+    tx.raise(ANCHORS);
+    let delete = match (tx.connection(), of) {
+        (TxConnection::Sqlite(_), None) => sql("DELETE FROM anchor_blocks"),
+        (TxConnection::Sqlite(connection), Some(stream)) => {
+            let Some(number) = stream_no(connection, stream)? else { return Ok(0) };
+            sql("DELETE FROM anchor_blocks WHERE stream_no = $1").bind(number)
+        }
+        (TxConnection::Postgres(_), _) => {
+            sql("DELETE FROM anchor_blocks WHERE $1::uuid IS NULL OR (tenant_id = $1 AND store_id = $2)")
+                .bind(of.map(|stream| stream.tenant_id))
+                .bind(of.map(|stream| stream.store_id))
+        }
+    };
+    delete.execute(tx).await
+}
+
+pub(super) async fn blocks(engine: &Engine, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT tenant_id, store_id, batch_id, code, message, since
+             FROM anchor_blocks {} ORDER BY since, tenant_id, store_id LIMIT $1",
+            dialect.pick("JOIN streams USING (stream_no)", "")
+        )
+    });
+    decode(&select.bind(limit).read(engine).await?, |row| {
+        Ok(AnchorBlock {
+            stream: row.stream()?,
+            batch_id: row.get("batch_id")?,
+            code: row.get("code")?,
+            message: row.get("message")?,
+            since: row.get("since")?,
+        })
+    })
+}
