@@ -3,8 +3,13 @@
 //! Each condition names rows that break a rule. A rule is one that every write keeps in one transaction, so that a store in
 //! use has no such row either.
 
+use bowline_store::sql::{Dialect, Row, by_engine, decode, sql};
+use bowline_store::tables::postgres::event_ids;
+use bowline_store::{Snapshot, StoreError};
 use bowline_types::StreamId;
 use uuid::Uuid;
+
+use super::FOLLOWER;
 
 /// Which rule is broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,18 +57,18 @@ pub struct TriggerBreak {
 
 /// The names that a job's id is made of.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct JobNames {
-    pub(crate) job_id: Uuid,
-    pub(crate) trigger_id: Uuid,
-    pub(crate) action_id: Uuid,
-    pub(crate) occurrence: Uuid,
-    pub(crate) stream: StreamId,
-    pub(crate) sequence_number: u64,
+struct JobNames {
+    job_id: Uuid,
+    trigger_id: Uuid,
+    action_id: Uuid,
+    occurrence: Uuid,
+    stream: StreamId,
+    sequence_number: u64,
 }
 
 impl JobNames {
     /// The break, if the id is another one.
-    pub(crate) fn judge(&self) -> Option<TriggerBreak> {
+    fn judge(&self) -> Option<TriggerBreak> {
         let made = crate::matching::job_id(self.trigger_id, self.action_id, self.occurrence);
         (made != self.job_id).then(|| TriggerBreak {
             fault: TriggerFault::JobId,
@@ -75,4 +80,139 @@ impl JobNames {
 }
 
 /// Jobs that are read at a time.
-pub(crate) const JOBS_AT_ONCE: i64 = 10_000;
+const JOBS_AT_ONCE: i64 = 10_000;
+
+/// Rows that break a rule, `limit` at most of each kind; of one stream, or of all. Triggers are of no stream.
+pub(crate) async fn breaks(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<TriggerBreak>, StoreError> {
+    let mut breaks = job_ids(snapshot, of, limit).await?;
+    for (fault, what, select) in [
+        (TriggerFault::JobEvent, "job", by_engine(jobs_without_event)),
+        (TriggerFault::MarkedEvent, "mark of event", by_engine(marks_without_event)),
+        (TriggerFault::Mark, "mark of event", by_engine(marks_ahead)),
+    ] {
+        let select = select.bind(of.map(|stream| stream.tenant_id)).bind(of.map(|stream| stream.store_id));
+        for row in select.bind(limit).read_in(snapshot).await? {
+            let place: (StreamId, u64) = (row.stream()?, row.get("sequence_number")?);
+            let subject = format!("{what} {}", row.get::<Uuid>("id")?);
+            breaks.push(TriggerBreak {
+                fault,
+                place: Some(place),
+                subject,
+                found: format!("one of number {}", place.1),
+            });
+        }
+    }
+    if of.is_none() {
+        breaks.extend(of_triggers(snapshot, limit).await?);
+    }
+    Ok(breaks)
+}
+
+const MARKS: &str =
+    "SELECT p.tenant_id, p.store_id, p.sequence_number, p.event_id AS id FROM processed_events p
+     WHERE ($1 IS NULL OR (p.tenant_id = $1 AND p.store_id = $2))";
+
+fn jobs_without_event(dialect: Dialect) -> String {
+    format!(
+        "SELECT j.stream_tenant_id AS tenant_id, j.stream_store_id AS store_id, j.sequence_number, j.job_id AS id
+         FROM action_jobs j
+         WHERE j.owner_kind = 'trigger' AND ($1 IS NULL OR (j.stream_tenant_id = $1 AND j.stream_store_id = $2))
+           AND NOT EXISTS ({}) LIMIT $3",
+        event_of(dialect, "j", "j.stream_tenant_id", "j.stream_store_id")
+    )
+}
+
+fn marks_without_event(dialect: Dialect) -> String {
+    format!("{MARKS} AND NOT EXISTS ({}) LIMIT $3", event_of(dialect, "p", "p.tenant_id", "p.store_id"))
+}
+
+fn marks_ahead(dialect: Dialect) -> String {
+    let (join, stream) = dialect.pick(("JOIN streams s USING (stream_no)", "s"), ("", "f"));
+    format!(
+        "{MARKS} AND p.sequence_number > coalesce((
+             SELECT f.sequence_number FROM follower_cursors f {join}
+             WHERE f.follower = '{FOLLOWER}' AND {stream}.tenant_id = p.tenant_id AND {stream}.store_id = p.store_id), 0)
+         LIMIT $3"
+    )
+}
+
+/// The event of that stream with the ID and the number that `row` names.
+fn event_of(dialect: Dialect, row: &str, tenant: &str, store: &str) -> String {
+    match dialect {
+        Dialect::Sqlite => format!(
+            "SELECT 1 FROM ves_event_ids e JOIN streams s ON s.stream_no = e.stream_no
+             WHERE e.event_id = {row}.event_id AND s.tenant_id = {tenant} AND s.store_id = {store}
+               AND e.position = (s.stream_no << 40) + {row}.sequence_number"
+        ),
+        Dialect::Postgres => format!(
+            "SELECT 1 FROM {} e WHERE e.event_id = {row}.event_id AND e.tenant_id = {tenant} AND e.store_id = {store}
+               AND e.sequence_number = {row}.sequence_number",
+            event_ids()
+        ),
+    }
+}
+
+/// Reads the names of all triggers' jobs, a page at a time.
+async fn job_ids(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<TriggerBreak>, StoreError> {
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT job_id, trigger_id, action_id, occurrence, stream_tenant_id AS tenant_id,
+                 stream_store_id AS store_id, sequence_number
+             FROM action_jobs WHERE {} AND owner_kind = 'trigger' ORDER BY job_id LIMIT $3",
+            dialect.pick("job_id > $2", "($1::uuid IS NULL OR job_id > $1)")
+        )
+    });
+    let (mut after, mut breaks): (Option<Uuid>, Vec<TriggerBreak>) = (None, Vec::new());
+    loop {
+        // SQLite starts behind the empty blob, which sorts before every ID.
+        let bytes = after.map_or_else(Vec::new, |id| id.as_bytes().to_vec());
+        let rows = select.clone().bind(after).bind(bytes).bind(JOBS_AT_ONCE).read_in(snapshot).await?;
+        let page = decode(&rows, job_names)?;
+        let Some(last) = page.last() else { return Ok(breaks) };
+        after = Some(last.job_id);
+        let asked = page.iter().filter(|job| of.is_none_or(|stream| stream == job.stream));
+        breaks.extend(asked.filter_map(JobNames::judge).take(limit - breaks.len()));
+    }
+}
+
+fn job_names(row: &Row) -> Result<JobNames, StoreError> {
+    Ok(JobNames {
+        job_id: row.get("job_id")?,
+        trigger_id: row.get("trigger_id")?,
+        action_id: row.get("action_id")?,
+        occurrence: row.get("occurrence")?,
+        stream: row.stream()?,
+        sequence_number: row.get("sequence_number")?,
+    })
+}
+
+async fn of_triggers(snapshot: &mut dyn Snapshot, limit: usize) -> Result<Vec<TriggerBreak>, StoreError> {
+    let stray = |table: &str| {
+        sql(format!(
+            "SELECT p.trigger_id, 'none' AS found FROM {table} p WHERE NOT EXISTS (
+                 SELECT 1 FROM triggers t WHERE t.trigger_id = p.trigger_id AND t.deleted_at IS NULL) LIMIT $1"
+        ))
+    };
+    let revision = "SELECT trigger_id, 'revision ' || revision AS found FROM triggers
+         WHERE revision > (SELECT coalesce(max(epoch), 0) FROM change_epochs WHERE kind = 'triggers') LIMIT $1";
+    let mut breaks = Vec::new();
+    for (fault, what, select) in [
+        (TriggerFault::StrayPart, "condition of trigger", stray("trigger_conditions")),
+        (TriggerFault::StrayPart, "action of trigger", stray("trigger_actions")),
+        (TriggerFault::Revision, "trigger", sql(revision)),
+    ] {
+        for row in select.bind(limit).read_in(snapshot).await? {
+            let subject = format!("{what} {}", row.get::<Uuid>("trigger_id")?);
+            breaks.push(TriggerBreak { fault, place: None, subject, found: row.get("found")? });
+        }
+    }
+    Ok(breaks)
+}

@@ -13,13 +13,13 @@ use bowline_deliveries::tables as jobs;
 use bowline_deliveries::tables::ordering::{self, OrderingKeys};
 use bowline_deliveries::tables::{JobRecord, NewJob, TagLock};
 use bowline_store::erasures::{self, EventKey};
-use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
+use bowline_store::sql::{Failure, decode, dialects};
+use bowline_store::tables::postgres::{event_ids, refuse};
 use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection};
-use bowline_types::{EventId, Timestamp, public_tenant};
+use bowline_types::{EventId, StreamId, Timestamp, public_tenant};
 use uuid::Uuid;
 
-use super::{MatchCommit, Watching, postgres, sqlite};
+use super::{MatchCommit, ProcessedEvent, Watching, apart, postgres, sqlite};
 
 /// How a step's jobs reach the workers.
 enum Dispatch {
@@ -209,14 +209,7 @@ async fn write(
     }
     match behind {
         None => tx.move_cursor(&cursor_step(step)).await?,
-        Some(tenant_id) => match tx.connection() {
-            TxConnection::Sqlite(connection) => {
-                sqlite::apart::step(connection, stream, tenant_id, [from, to])?;
-            }
-            TxConnection::Postgres(connection) => {
-                postgres::apart::step(connection, stream, tenant_id, [from, to]).await?;
-            }
-        },
+        Some(tenant_id) => apart::step(tx, stream, tenant_id, [from, to]).await?,
     }
     // A retraction goes before what comes back.
     let told: Vec<NewJob> = step.retractions.iter().map(|retraction| retraction.job.clone()).collect();
@@ -275,4 +268,35 @@ async fn insert_jobs(
         return jobs::insert_handed(tx, tags, new, now).await;
     }
     jobs::insert(tx, tags, new, now).await.map(|_| Vec::new())
+}
+
+/// The mark of an event that was matched.
+pub(super) async fn processed(
+    engine: &Engine,
+    stream: StreamId,
+    event_id: EventId,
+) -> Result<Option<ProcessedEvent>, StoreError> {
+    let select = dialects(
+        "SELECT p.* FROM ves_event_ids e JOIN streams s ON s.stream_no = e.stream_no JOIN processed_events p
+             ON p.tenant_id = s.tenant_id AND p.store_id = s.store_id AND p.sequence_number = e.sequence_number
+         WHERE e.event_id = $1 AND s.tenant_id = $2 AND s.store_id = $3",
+        format!(
+            "SELECT p.* FROM {} e JOIN processed_events p
+                 ON p.tenant_id = e.tenant_id AND p.store_id = e.store_id AND p.sequence_number = e.sequence_number
+             WHERE e.event_id = $1 AND e.tenant_id = $2 AND e.store_id = $3",
+            event_ids()
+        ),
+    );
+    let marks = decode(&select.bind(event_id).bind_stream(stream).read(engine).await?, |row| {
+        Ok(ProcessedEvent {
+            event_id: row.get("event_id")?,
+            sequence_number: row.get("sequence_number")?,
+            processed_at: row.get("processed_at")?,
+            duration_us: row.get("processing_duration_us")?,
+            triggers_matched: row.get("triggers_matched")?,
+            actions_enqueued: row.get("actions_enqueued")?,
+            problem: row.get("problem")?,
+        })
+    })?;
+    Ok(marks.into_iter().next())
 }

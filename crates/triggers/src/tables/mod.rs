@@ -8,13 +8,14 @@ pub(crate) mod audit;
 mod facts;
 mod matches;
 pub(crate) mod outages;
-pub(crate) mod postgres;
+mod postgres;
 mod records;
 mod removal;
 pub(crate) mod sealed;
 pub(crate) mod signers;
 mod sizes;
-pub(crate) mod sqlite;
+mod sqlite;
+mod store;
 pub(crate) mod watches;
 
 use std::fmt::Debug;
@@ -59,10 +60,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
 
 /// The triggers' tables in that database.
 pub fn open(engine: &Engine) -> Arc<dyn TriggerStore> {
-    match engine {
-        Engine::Sqlite(store) => Arc::new(sqlite::SqliteTriggers(store.clone())),
-        Engine::Postgres(store) => Arc::new(postgres::PostgresTriggers(store.clone())),
-    }
+    Arc::new(store::Triggers(engine.clone()))
 }
 
 /// Where triggers live.

@@ -6,14 +6,14 @@
 
 use bowline_deliveries::tables as jobs;
 use bowline_deliveries::tables::BreakerKey;
-use bowline_store::tables::postgres::refuse;
-use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Engine, StoreError, Tx, TxConnection};
+use bowline_store::sql::{Dialect, Failure, dialects, only, sql};
+use bowline_store::{Engine, StoreError, Tx};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
-use super::records::TRIGGER_DELETED;
-use super::{TRIGGERS, postgres, sqlite};
+use super::TRIGGERS;
+use super::records::{DELETED_KEPT, FORGOTTEN_MAX, TRIGGER_DELETED};
+use super::store::next_revision;
 use crate::trigger_owner;
 
 /// A trigger that is to go.
@@ -33,18 +33,56 @@ pub(super) async fn remove(engine: &Engine, removal: Removal) -> Result<bool, St
     Ok(removed.is_some())
 }
 
+/// The epoch of triggers afterwards; none if there is no such trigger.
 async fn write(tx: &mut Tx<'_>, removal: Removal) -> Result<Option<u64>, Failure> {
-    let revision = match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::removal::remove(connection, removal)?,
-        TxConnection::Postgres(connection) => {
-            postgres::removal::remove(connection, removal).await.map_err(|error| refuse(&error))?
+    let Removal { tenant_id, trigger_id, now } = removal;
+    let which = "trigger_id = $1 AND tenant_id = $2 AND deleted_at IS NULL";
+    let mut raised = None;
+    if tx.dialect() == Dialect::Postgres {
+        // Checked before the epoch is raised, which would tell every process of a change that is none.
+        let select = sql(format!("SELECT EXISTS (SELECT 1 FROM triggers WHERE {which}) AS is_there"));
+        if !only(select.bind(trigger_id).bind(tenant_id).query(tx).await?)?.get::<bool>("is_there")? {
+            return Ok(None);
         }
-    };
-    if revision.is_some() {
-        let Removal { trigger_id, now, .. } = removal;
-        let owner = trigger_owner(trigger_id);
-        jobs::forget_breaker(tx, &BreakerKey::Owner(owner)).await?;
-        jobs::cancel_waiting(tx, owner, TRIGGER_DELETED, now).await?;
+        raised = Some(next_revision(tx).await?);
     }
-    Ok(revision)
+    let delete = dialects(
+        format!("UPDATE triggers SET deleted_at = $3 WHERE {which}"),
+        format!("UPDATE triggers SET deleted_at = $3, revision = $4 WHERE {which}"),
+    );
+    if delete.bind(trigger_id).bind(tenant_id).bind(now).bind(raised).execute(tx).await? == 0 {
+        return Ok(None);
+    }
+    remove_parts(tx, trigger_id).await?;
+    let forget = "DELETE FROM triggers WHERE trigger_id IN (SELECT trigger_id FROM triggers WHERE deleted_at < $1 LIMIT $2)";
+    sql(forget)
+        .bind(Timestamp::from_micros(now.micros() - DELETED_KEPT))
+        .bind(FORGOTTEN_MAX)
+        .execute(tx)
+        .await?;
+    if raised.is_none() {
+        raised = Some(next_revision(tx).await?);
+        sql("UPDATE triggers SET revision = $2 WHERE trigger_id = $1")
+            .bind(trigger_id)
+            .bind(raised)
+            .execute(tx)
+            .await?;
+    }
+    let owner = trigger_owner(trigger_id);
+    jobs::forget_breaker(tx, &BreakerKey::Owner(owner)).await?;
+    jobs::cancel_waiting(tx, owner, TRIGGER_DELETED, now).await?;
+    Ok(raised)
+}
+
+/// Conditions, actions, and what the conditions remember: rows that matching writes, too, in its order.
+async fn remove_parts(tx: &mut Tx<'_>, trigger_id: Uuid) -> Result<(), Failure> {
+    if tx.dialect() == Dialect::Postgres {
+        let lock = "SELECT 1 FROM trigger_state WHERE trigger_id = $1
+             ORDER BY trigger_id, condition_id, tenant_id, store_id, subject FOR UPDATE";
+        sql(lock).bind(trigger_id).execute(tx).await?;
+    }
+    for table in ["trigger_conditions", "trigger_actions", "trigger_state", "endpoint_outages"] {
+        sql(format!("DELETE FROM {table} WHERE trigger_id = $1")).bind(trigger_id).execute(tx).await?;
+    }
+    Ok(())
 }

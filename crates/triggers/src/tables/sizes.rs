@@ -1,10 +1,9 @@
 //! The memory that triggers take in processes that match, read by revision: a sum over all would read all rows.
 
-use bowline_store::{Diagnostics, Reader, StoreError};
+use bowline_store::sql::{decode, only, sql};
+use bowline_store::{Diagnostics, StoreError};
 use bowline_types::TenantId;
 use uuid::Uuid;
-
-use super::{postgres, sqlite};
 
 /// The memory of a trigger since its last change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,14 +25,17 @@ pub(crate) async fn changed_sizes(
     after: u64,
     limit: usize,
 ) -> Result<Vec<TriggerSize>, StoreError> {
-    match store.reader().await? {
-        Reader::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::sizes::changed(connection, after, limit)?)).await
-        }
-        Reader::Postgres(mut connection) => postgres::sizes::changed(&mut connection, after, limit)
-            .await
-            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
-    }
+    let select = "SELECT trigger_id, tenant_id, revision,
+             CASE WHEN (enabled OR is_endpoint) AND deleted_at IS NULL THEN bytes ELSE 0 END AS bytes
+         FROM triggers WHERE revision > $1 ORDER BY revision LIMIT $2";
+    decode(&sql(select).bind(after).bind(limit).inspect(store).await?, |row| {
+        Ok(TriggerSize {
+            trigger_id: row.get("trigger_id")?,
+            tenant_id: row.get("tenant_id")?,
+            bytes: row.get("bytes")?,
+            revision: row.get("revision")?,
+        })
+    })
 }
 
 /// What counts towards an organization's quotas, including endpoints and disabled triggers.
@@ -50,12 +52,13 @@ pub(crate) async fn tenant_usage(
     tenant_id: TenantId,
     trigger_id: Uuid,
 ) -> Result<TenantUsage, StoreError> {
-    match store.reader().await? {
-        Reader::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::sizes::usage(connection, tenant_id, trigger_id)?)).await
-        }
-        Reader::Postgres(mut connection) => postgres::sizes::usage(&mut connection, tenant_id, trigger_id)
-            .await
-            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
-    }
+    let select = "SELECT count(*) AS count, CAST(coalesce(sum(bytes), 0) AS bigint) AS bytes,
+             CAST(coalesce(sum(bytes) FILTER (WHERE trigger_id = $2), 0) AS bigint) AS trigger_bytes
+         FROM triggers WHERE tenant_id = $1 AND deleted_at IS NULL";
+    let row = only(sql(select).bind(tenant_id).bind(trigger_id).inspect(store).await?)?;
+    Ok(TenantUsage {
+        count: row.get("count")?,
+        bytes: row.get("bytes")?,
+        trigger_bytes: row.get("trigger_bytes")?,
+    })
 }

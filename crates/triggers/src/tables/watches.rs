@@ -4,8 +4,9 @@
 //! the stream's own clock, in seconds since 1970. What follows an event on a chain is kept for a while, since the chain may take
 //! it back: then the watch is open again.
 
+use bowline_store::sql::{decode, sql};
 use bowline_store::{Engine, StoreError, reading};
-use bowline_types::{EventId, TenantId};
+use bowline_types::{EventId, StreamId, TenantId};
 use uuid::Uuid;
 
 use super::postgres::watches as postgres;
@@ -85,4 +86,28 @@ pub(crate) async fn tenants_at_quota(
     quota: i64,
 ) -> Result<Vec<Uuid>, StoreError> {
     reading!(&engine, tenants_at_quota(&tenants, quota))
+}
+
+/// Those of the triggers that have [`OPEN_MAX`] open watches or more.
+pub(super) async fn crowded(engine: &Engine, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
+    reading!(engine, crowded(triggers))
+}
+
+/// When the first open watch of a stream ends.
+pub(super) async fn next(engine: &Engine, stream: StreamId) -> Result<Option<i64>, StoreError> {
+    let select =
+        "SELECT ends_at FROM event_watches WHERE tenant_id = $1 AND store_id = $2 AND NOT is_followed
+         ORDER BY ends_at LIMIT 1";
+    Ok(decode(&sql(select).bind_stream(stream).read(engine).await?, |row| row.get("ends_at"))?.pop())
+}
+
+/// Open watches that ended before a time, the first ones first, but for those of some organizations.
+pub(super) async fn ended(
+    engine: &Engine,
+    stream: StreamId,
+    before: i64,
+    but: Vec<TenantId>,
+    limit: usize,
+) -> Result<Vec<Watch>, StoreError> {
+    reading!(engine, ended(stream, before, &but, limit))
 }

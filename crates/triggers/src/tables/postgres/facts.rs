@@ -12,31 +12,14 @@ use super::{COLUMNS, PARTS, record};
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
 use crate::tables::{FOLLOWER, TriggerRecord};
 
-pub(crate) async fn matched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
-    let sql = "SELECT coalesce(sum(sequence_number), 0)::bigint AS matched FROM follower_cursors WHERE follower = $1";
-    unsigned(&sqlx::query(sql).bind(FOLLOWER).fetch_one(connection).await?, "matched")
-}
-
 /// Events behind the cursors of the follower `$1`, and of chains on which it has none yet.
-const BEHIND: &str =
+pub(crate) const BEHIND: &str =
     "SELECT coalesce(sum(greatest(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)::bigint AS behind
      FROM (SELECT tenant_id, store_id FROM checkpoints
            UNION SELECT tenant_id, store_id FROM follower_cursors WHERE follower = $1) AS followed
      JOIN sequence_counters c USING (tenant_id, store_id)
      LEFT JOIN LATERAL (SELECT sequence_number FROM follower_cursors
                         WHERE follower = $1 AND tenant_id = c.tenant_id AND store_id = c.store_id LIMIT 1) f ON true";
-
-pub(crate) async fn unmatched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
-    let sql = format!("{BEHIND} WHERE EXISTS (SELECT 1 FROM triggers WHERE enabled AND deleted_at IS NULL)");
-    unsigned(&sqlx::query(AssertSqlSafe(sql)).bind(FOLLOWER).fetch_one(connection).await?, "behind")
-}
-
-pub(crate) async fn match_totals(connection: &mut PgConnection) -> sqlx::Result<[u64; 2]> {
-    let sql = "SELECT coalesce(sum(triggers_matched), 0)::bigint AS matched,
-                      coalesce(sum(actions_enqueued), 0)::bigint AS enqueued FROM match_totals";
-    let row = sqlx::query(sql).fetch_one(connection).await?;
-    Ok([unsigned(&row, "matched")?, unsigned(&row, "enqueued")?])
-}
 
 pub(crate) async fn matching(connection: &mut PgConnection) -> sqlx::Result<MatchingFacts> {
     let row = sqlx::query(AssertSqlSafe(format!(

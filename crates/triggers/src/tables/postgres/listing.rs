@@ -10,7 +10,7 @@ use sqlx::{Postgres, QueryBuilder};
 use super::{COLUMNS, PARTS, record};
 use crate::tables::{TriggerFilter, TriggerRecord};
 
-pub(super) async fn list(
+pub(crate) async fn list(
     pool: &Pool,
     filter: &TriggerFilter,
     from: Option<Timestamp>,

@@ -2,11 +2,9 @@
 //! The caller moves the cursor and locks tags before, in the same transaction.
 
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{
-    Pool, corrupt, event_ids, moment, refuse, refuse_commit, signed, unsigned,
-};
-use bowline_types::{EventId, StreamId, Timestamp};
-use sqlx::{PgConnection, Row};
+use bowline_store::tables::postgres::{Pool, refuse_commit, signed};
+use bowline_types::Timestamp;
+use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::tables::matches::totals;
@@ -121,40 +119,6 @@ pub(crate) async fn mark(connection: &mut PgConnection, steps: &[&MatchCommit]) 
     .execute(connection)
     .await
     .map(drop)
-}
-
-pub(crate) async fn processed(
-    pool: &Pool,
-    stream: StreamId,
-    event_id: EventId,
-) -> Result<Option<ProcessedEvent>, StoreError> {
-    let row = sqlx::query(sqlx::AssertSqlSafe(format!(
-        "SELECT p.* FROM {} e JOIN processed_events p
-             ON p.tenant_id = e.tenant_id AND p.store_id = e.store_id AND p.sequence_number = e.sequence_number
-         WHERE e.event_id = $1 AND e.tenant_id = $2 AND e.store_id = $3",
-        event_ids()
-    )))
-    .bind(event_id.uuid())
-    .bind(stream.tenant_id.uuid())
-    .bind(stream.store_id.uuid())
-    .fetch_optional(pool)
-    .await
-    .map_err(|e| refuse(&e))?;
-    let read = |row: sqlx::postgres::PgRow| {
-        let count = |column: &str| {
-            u32::try_from(row.try_get::<i32, _>(column)?).map_err(|_| corrupt(column, "negative"))
-        };
-        Ok(ProcessedEvent {
-            event_id: EventId::new(row.try_get("event_id")?),
-            sequence_number: unsigned(&row, "sequence_number")?,
-            processed_at: moment(&row, "processed_at")?,
-            duration_us: unsigned(&row, "processing_duration_us")?,
-            triggers_matched: count("triggers_matched")?,
-            actions_enqueued: count("actions_enqueued")?,
-            problem: row.try_get("problem")?,
-        })
-    };
-    row.map(read).transpose().map_err(|e: sqlx::Error| refuse(&e))
 }
 
 pub(crate) async fn forget(pool: &Pool, before: Timestamp, limit: u64) -> Result<u64, StoreError> {

@@ -2,34 +2,26 @@
 //!
 //! A trigger is read with its conditions and actions in one statement, so no reader sees half of a change.
 
-pub(crate) mod apart;
-pub(crate) mod audit;
 pub(crate) mod facts;
 mod listing;
 pub(crate) mod matches;
 pub(crate) mod outages;
-pub(crate) mod removal;
-pub(crate) mod sizes;
 pub(crate) mod watches;
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
 use bowline_store::tables::postgres::{
     Pool, bump, corrupt, moment, optional, refuse, refuse_commit, signed, stream, unsigned,
 };
-use bowline_store::{Changes, Lease, LineStore, PostgresStore, StoreError};
-use bowline_types::{EventId, StreamId, TenantId, Timestamp};
+use bowline_store::{Changes, StoreError};
+use bowline_types::{TenantId, Timestamp};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
-use self::listing::list;
+pub(super) use self::listing::list;
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
-use crate::tables::removal::Removal;
 use crate::tables::{
-    ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange,
-    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, Watch, apart as apart_steps, matches as steps,
-    removal as removals,
+    ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerRecord, TriggerRoom,
 };
 
 const COLUMNS: &str = "t.trigger_id, t.tenant_id, t.name, t.description, t.chain_id, t.registry, t.enabled, \
@@ -48,7 +40,7 @@ const PARTS: &str = "CROSS JOIN LATERAL (
              array_agg(p.sealed ORDER BY p.ordinal) AS a_sealed
          FROM trigger_actions p WHERE p.trigger_id = t.trigger_id) AS a";
 
-async fn put(
+pub(super) async fn put(
     pool: &Pool,
     changes: &Changes,
     trigger: &TriggerRecord,
@@ -260,14 +252,18 @@ fn actions(row: &PgRow) -> sqlx::Result<Vec<ActionRecord>> {
     Ok(made.collect())
 }
 
-async fn one(pool: &Pool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
+pub(super) async fn one(pool: &Pool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
     let sql =
         format!("SELECT {COLUMNS} FROM triggers t {PARTS} WHERE t.trigger_id = $1 AND t.deleted_at IS NULL");
     let row = sqlx::query(AssertSqlSafe(sql)).bind(trigger_id).fetch_optional(pool).await;
     row.map_err(|e| refuse(&e))?.as_ref().map(record).transpose().map_err(|e| refuse(&e))
 }
 
-async fn changes_after(pool: &Pool, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
+pub(super) async fn changes_after(
+    pool: &Pool,
+    after: u64,
+    limit: usize,
+) -> Result<Vec<TriggerChange>, StoreError> {
     let sql = format!(
         "SELECT {COLUMNS} FROM (
              SELECT *, sum(bytes) OVER (ORDER BY revision) - bytes AS bytes_before FROM triggers
@@ -292,7 +288,7 @@ async fn changes_after(pool: &Pool, after: u64, limit: usize) -> Result<Vec<Trig
     rows.iter().map(change).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))
 }
 
-async fn state(pool: &Pool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
+pub(super) async fn state(pool: &Pool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
     let rows: Vec<(i64, String)> = sqlx::query_as(
         "SELECT k.ordinal, s.state_data
          FROM UNNEST($1::uuid[], $2::uuid[], $3::uuid[], $4::uuid[], $5::text[])
@@ -312,7 +308,7 @@ async fn state(pool: &Pool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String
     Ok(rows.into_iter().filter_map(|(ordinal, state)| Some((key(ordinal)?, state))).collect())
 }
 
-async fn state_of(
+pub(super) async fn state_of(
     pool: &Pool,
     trigger_id: Uuid,
     limit: usize,
@@ -339,138 +335,4 @@ async fn state_of(
         Ok((key, row.try_get("state_data")?, moment(row, "last_updated")?))
     };
     rows.iter().map(entry).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))
-}
-
-/// Triggers' tables in PostgreSQL.
-#[derive(Debug, Clone)]
-pub(super) struct PostgresTriggers(pub(super) PostgresStore);
-
-#[async_trait]
-impl TriggerStore for PostgresTriggers {
-    fn changes(&self) -> &Changes {
-        self.0.changes()
-    }
-
-    async fn put_trigger(
-        &self,
-        trigger: TriggerRecord,
-        expected: Option<u64>,
-        room: TriggerRoom,
-    ) -> Result<PutTrigger, StoreError> {
-        self.0.counted(put(self.0.connections()?, self.0.changes(), &trigger, expected, room).await)
-    }
-
-    async fn delete_trigger(
-        &self,
-        tenant_id: TenantId,
-        trigger_id: Uuid,
-        now: Timestamp,
-    ) -> Result<bool, StoreError> {
-        removals::remove(&self.0.engine(), Removal { tenant_id, trigger_id, now }).await
-    }
-
-    async fn trigger(&self, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
-        self.0.counted(one(self.0.connections()?, trigger_id).await)
-    }
-
-    async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.counted(list(self.0.connections()?, &filter, None).await)
-    }
-
-    async fn triggers_from(
-        &self,
-        filter: TriggerFilter,
-        from: Timestamp,
-    ) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.counted(list(self.0.connections()?, &filter, Some(from)).await)
-    }
-
-    async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
-        self.0.counted(changes_after(self.0.connections()?, after, limit).await)
-    }
-
-    async fn trigger_state(&self, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
-        self.0.counted(state(self.0.connections()?, keys).await)
-    }
-
-    async fn state_of_trigger(
-        &self,
-        trigger_id: Uuid,
-        limit: usize,
-    ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError> {
-        self.0.counted(state_of(self.0.connections()?, trigger_id, limit).await)
-    }
-
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
-        steps::commit(&self.0.engine(), step, now).await
-    }
-
-    async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
-        self.0.counted(watches::crowded(self.0.connections()?, triggers).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
-        self.0.counted(watches::next(self.0.connections()?, stream).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn ended_watches(
-        &self,
-        stream: StreamId,
-        before: i64,
-        but: Vec<TenantId>,
-        limit: usize,
-    ) -> Result<Vec<Watch>, StoreError> {
-        let ended = watches::ended(self.0.connections()?, stream, before, &but, limit).await;
-        self.0.counted(ended.map_err(|e| refuse(&e)))
-    }
-
-    async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
-        let forgotten = watches::forget(self.0.connections()?, before, limit).await;
-        self.0.counted(forgotten.map_err(|e| refuse_commit(&e)))
-    }
-
-    async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {
-        self.0.counted(apart::behind(self.0.connections()?, stream).await.map_err(|e| refuse(&e)))
-    }
-
-    async fn leave_behind(
-        &self,
-        lease: Lease,
-        stream: StreamId,
-        at: u64,
-        tenants: Vec<TenantId>,
-    ) -> Result<(), StoreError> {
-        apart_steps::leave_behind(&self.0.engine(), lease, stream, at, tenants).await
-    }
-
-    async fn take_back(
-        &self,
-        lease: Lease,
-        stream: StreamId,
-        at: u64,
-        tenant_id: TenantId,
-    ) -> Result<(), StoreError> {
-        apart_steps::take_back(&self.0.engine(), lease, stream, at, tenant_id).await
-    }
-
-    async fn begin_event(
-        &self,
-        stream: StreamId,
-        sequence_number: u64,
-        holder: Uuid,
-    ) -> Result<u32, StoreError> {
-        apart_steps::begin_event(&self.0.engine(), stream, sequence_number, holder).await
-    }
-
-    async fn processed_event(
-        &self,
-        stream: StreamId,
-        event_id: EventId,
-    ) -> Result<Option<ProcessedEvent>, StoreError> {
-        self.0.counted(matches::processed(self.0.connections()?, stream, event_id).await)
-    }
-
-    async fn forget_processed(&self, before: Timestamp, limit: u64) -> Result<u64, StoreError> {
-        self.0.counted(matches::forget(self.0.connections()?, before, limit).await)
-    }
 }

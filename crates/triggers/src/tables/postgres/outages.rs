@@ -1,67 +1,20 @@
 //! Endpoints that fail or were disabled for it, in PostgreSQL.
 //! Which of them are disabled is decided elsewhere.
 
-use bowline_store::tables::postgres::{Pool, bump, corrupt, moment, signed};
+use bowline_store::tables::postgres::{Pool, corrupt, moment};
 use bowline_types::{TenantId, Timestamp};
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
-use crate::tables::outages::{Disabling, RECENT_DAYS, ROWS_MAX};
-use crate::tables::{DisabledEndpoint, OutageReason, TRIGGERS};
+use crate::tables::outages::{RECENT_DAYS, ROWS_MAX};
+use crate::tables::{DisabledEndpoint, OutageReason};
 
 /// Disabled endpoints, as [`endpoint`] reads them.
 const DISABLED: &str =
     "SELECT o.*, t.tenant_id, t.name FROM endpoint_outages o JOIN triggers t USING (trigger_id)
      WHERE o.reason IS NOT NULL AND NOT t.enabled AND t.deleted_at IS NULL";
-
-/// The epoch of triggers afterwards; none if there is no such endpoint that is enabled.
-pub(crate) async fn disable(
-    connection: &mut PgConnection,
-    disabling: Disabling,
-) -> sqlx::Result<Option<u64>> {
-    let Disabling { endpoint_id, reason, failing_since, now } = disabling;
-    // Checked before the epoch is raised, which would tell every process of a change that is none.
-    let is_enabled: bool = sqlx::query_scalar(
-        "SELECT EXISTS (SELECT 1 FROM triggers
-             WHERE trigger_id = $1 AND is_endpoint AND enabled AND deleted_at IS NULL)",
-    )
-    .bind(endpoint_id)
-    .fetch_one(&mut *connection)
-    .await?;
-    if !is_enabled {
-        return Ok(None);
-    }
-    // The epoch is raised first: its row is locked until the commit, so one transaction at a time changes triggers.
-    let revision = bump(connection, TRIGGERS).await?;
-    let disabled = sqlx::query(
-        "UPDATE triggers SET enabled = false, updated_at = $2, revision = $3
-         WHERE trigger_id = $1 AND enabled AND deleted_at IS NULL",
-    )
-    .bind(endpoint_id)
-    .bind(now.to_chrono())
-    .bind(signed(revision))
-    .execute(&mut *connection)
-    .await?;
-    if disabled.rows_affected() == 0 {
-        // Another process has disabled or deleted it meanwhile.
-        return Ok(None);
-    }
-    sqlx::query(
-        "INSERT INTO endpoint_outages (trigger_id, failing_since, reason, disabled_at, is_told)
-         VALUES ($1, $2, $3, $4, false)
-         ON CONFLICT (trigger_id) DO UPDATE SET failing_since = excluded.failing_since, reason = excluded.reason,
-             disabled_at = excluded.disabled_at, is_told = false",
-    )
-    .bind(endpoint_id)
-    .bind(failing_since.map(Timestamp::to_chrono))
-    .bind(reason.as_str())
-    .bind(now.to_chrono())
-    .execute(connection)
-    .await?;
-    Ok(Some(revision))
-}
 
 pub(crate) async fn note_failing(
     connection: &mut PgConnection,
@@ -89,19 +42,6 @@ pub(crate) async fn note_failing(
     rows.iter().map(|row| Ok((row.try_get("trigger_id")?, moment(row, "failing_since")?))).collect()
 }
 
-pub(crate) async fn begin_anew(
-    connection: &mut PgConnection,
-    endpoint_id: Uuid,
-    now: Timestamp,
-) -> sqlx::Result<()> {
-    sqlx::query("UPDATE endpoint_outages SET failing_since = $2 WHERE trigger_id = $1 AND reason IS NULL")
-        .bind(endpoint_id)
-        .bind(now.to_chrono())
-        .execute(connection)
-        .await
-        .map(drop)
-}
-
 pub(crate) async fn disabled(pool: &Pool, endpoints: &[Uuid]) -> sqlx::Result<Vec<DisabledEndpoint>> {
     let sql = format!("{DISABLED} AND o.trigger_id = ANY($1)");
     let rows = sqlx::query(AssertSqlSafe(sql)).bind(endpoints).fetch_all(pool).await?;
@@ -113,19 +53,6 @@ pub(crate) async fn untold(pool: &Pool) -> sqlx::Result<Vec<DisabledEndpoint>> {
         format!("{DISABLED} AND o.disabled_at IS NOT NULL AND NOT o.is_told ORDER BY o.disabled_at LIMIT $1");
     let rows = sqlx::query(AssertSqlSafe(sql)).bind(ROWS_MAX).fetch_all(pool).await?;
     rows.iter().map(endpoint).collect()
-}
-
-pub(crate) async fn told(
-    connection: &mut PgConnection,
-    endpoint_id: Uuid,
-    disabled_at: Timestamp,
-) -> sqlx::Result<()> {
-    sqlx::query("UPDATE endpoint_outages SET is_told = true WHERE trigger_id = $1 AND disabled_at = $2")
-        .bind(endpoint_id)
-        .bind(disabled_at.to_chrono())
-        .execute(connection)
-        .await
-        .map(drop)
 }
 
 pub(crate) async fn recent(connection: &mut PgConnection) -> sqlx::Result<Vec<DisabledEndpoint>> {

@@ -228,18 +228,6 @@ async fn end_followed(
     Ok(())
 }
 
-/// When the stream's first open watch ends.
-pub(crate) async fn next(pool: &Pool, stream: StreamId) -> sqlx::Result<Option<i64>> {
-    sqlx::query_scalar(
-        "SELECT ends_at FROM event_watches WHERE tenant_id = $1 AND store_id = $2 AND NOT is_followed
-         ORDER BY ends_at LIMIT 1",
-    )
-    .bind(stream.tenant_id.uuid())
-    .bind(stream.store_id.uuid())
-    .fetch_optional(pool)
-    .await
-}
-
 /// Open watches that ended before a time, the first ones first, but for those of some organizations.
 pub(crate) async fn ended(
     pool: &Pool,

@@ -13,28 +13,13 @@ use crate::tables::{FOLLOWER, TriggerRecord};
 /// Microseconds of a minute.
 const MINUTE: i64 = 60 * 1_000_000;
 
-pub(crate) fn matched_events(connection: &Connection) -> rusqlite::Result<u64> {
-    let sql = "SELECT coalesce(sum(sequence_number), 0) FROM follower_cursors WHERE follower = ?1";
-    connection.query_row(sql, [FOLLOWER], |row| unsigned(row, 0))
-}
-
 /// Events behind the cursors of the follower `?1`, and of chains on which it has none yet.
-const BEHIND: &str = "SELECT coalesce(sum(max(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)
+pub(crate) const BEHIND: &str =
+    "SELECT coalesce(sum(max(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0) AS behind
      FROM (SELECT s.stream_no FROM checkpoints JOIN streams s USING (tenant_id, store_id)
            UNION SELECT stream_no FROM follower_cursors WHERE follower = ?1) AS followed
      JOIN sequence_counters c USING (stream_no)
      LEFT JOIN follower_cursors f ON f.follower = ?1 AND f.stream_no = c.stream_no";
-
-pub(crate) fn unmatched_events(connection: &Connection) -> rusqlite::Result<u64> {
-    let sql = format!("{BEHIND} WHERE EXISTS (SELECT 1 FROM triggers WHERE enabled AND deleted_at IS NULL)");
-    connection.query_row(&sql, [FOLLOWER], |row| unsigned(row, 0))
-}
-
-pub(crate) fn match_totals(connection: &Connection) -> rusqlite::Result<[u64; 2]> {
-    let sql =
-        "SELECT coalesce(sum(triggers_matched), 0), coalesce(sum(actions_enqueued), 0) FROM match_totals";
-    connection.query_row(sql, (), |row| Ok([unsigned(row, 0)?, unsigned(row, 1)?]))
-}
 
 pub(crate) fn matching(connection: &Connection) -> rusqlite::Result<MatchingFacts> {
     let now = database_time(connection)?.micros();

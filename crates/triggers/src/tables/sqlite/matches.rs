@@ -1,12 +1,12 @@
 //! The writes of a matching step to the triggers' tables: memory and marks.
 //! The caller moves the cursor before, in the same transaction.
 
-use bowline_store::tables::sqlite::{Failure, fixed, moment, signed, unsigned};
-use bowline_types::{EventId, StreamId, Timestamp};
-use rusqlite::{Connection, OptionalExtension};
+use bowline_store::tables::sqlite::{Failure, signed};
+use bowline_types::Timestamp;
+use rusqlite::Connection;
 
+use crate::tables::MatchCommit;
 use crate::tables::matches::totals;
-use crate::tables::{MatchCommit, ProcessedEvent};
 
 pub(crate) fn remember(connection: &Connection, step: &MatchCommit, now: Timestamp) -> Result<(), Failure> {
     // A trigger that was deleted meanwhile remembers nothing.
@@ -67,35 +67,6 @@ pub(crate) fn mark(connection: &Connection, step: &MatchCommit) -> Result<(), Fa
         )?
         .execute((step.stream.tenant_id.as_bytes(), step.stream.store_id.as_bytes(), matched, enqueued))?;
     Ok(())
-}
-
-pub(crate) fn processed(
-    connection: &mut Connection,
-    stream: StreamId,
-    event_id: EventId,
-) -> Result<Option<ProcessedEvent>, Failure> {
-    let found = connection
-        .prepare_cached(
-            "SELECT p.event_id, p.sequence_number, p.processed_at, p.processing_duration_us, p.triggers_matched,
-                 p.actions_enqueued, p.problem
-             FROM ves_event_ids e JOIN streams s ON s.stream_no = e.stream_no
-             JOIN processed_events p
-                 ON p.tenant_id = s.tenant_id AND p.store_id = s.store_id AND p.sequence_number = e.sequence_number
-             WHERE e.event_id = ?1 AND s.tenant_id = ?2 AND s.store_id = ?3",
-        )?
-        .query_row((event_id.as_bytes(), stream.tenant_id.as_bytes(), stream.store_id.as_bytes()), |row| {
-            Ok(ProcessedEvent {
-                event_id: EventId::from_bytes(fixed(row, 0)?),
-                sequence_number: unsigned(row, 1)?,
-                processed_at: moment(row, 2)?,
-                duration_us: unsigned(row, 3)?,
-                triggers_matched: row.get(4)?,
-                actions_enqueued: row.get(5)?,
-                problem: row.get(6)?,
-            })
-        })
-        .optional()?;
-    Ok(found)
 }
 
 pub(crate) fn forget(connection: &mut Connection, before: Timestamp, limit: u64) -> Result<u64, Failure> {

@@ -2,32 +2,24 @@
 //!
 //! A trigger is read with its conditions and actions in one transaction, so no reader sees half of a change.
 
-pub(crate) mod apart;
-pub(crate) mod audit;
 pub(crate) mod facts;
 pub(crate) mod matches;
 pub(crate) mod outages;
-pub(crate) mod removal;
-pub(crate) mod sizes;
 pub(crate) mod watches;
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
+use bowline_store::Changes;
 use bowline_store::tables::sqlite::{
     Failure, bump, fixed, moment, optional, signed, stream_columns, unsigned,
 };
-use bowline_store::{Changes, Lease, LineStore, SqliteStore, StoreError};
-use bowline_types::{EventId, StreamId, TenantId, Timestamp};
+use bowline_types::{TenantId, Timestamp};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
-use crate::tables::removal::Removal;
 use crate::tables::{
-    ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange,
-    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, Watch, apart as apart_steps, matches as steps,
-    removal as removals,
+    ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerFilter, TriggerRecord, TriggerRoom,
 };
 
 const COLUMNS: &str = "trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful, \
@@ -52,7 +44,23 @@ fn fits(filter: &TriggerFilter) -> (String, Vec<Value>) {
     (conditions.join(" AND "), values)
 }
 
-fn put(
+pub(super) fn put(
+    connection: &mut Connection,
+    changes: &Changes,
+    trigger: &TriggerRecord,
+    expected: Option<u64>,
+    room: TriggerRoom,
+) -> Result<PutTrigger, Failure> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let outcome = put_in(&transaction, trigger, expected, room)?;
+    if let PutTrigger::Written(revision) = outcome {
+        transaction.commit()?;
+        changes.observe(TRIGGERS, revision);
+    }
+    Ok(outcome)
+}
+
+fn put_in(
     transaction: &Transaction<'_>,
     trigger: &TriggerRecord,
     expected: Option<u64>,
@@ -221,7 +229,7 @@ fn complete(connection: &Connection, record: &mut TriggerRecord) -> Result<(), F
     Ok(())
 }
 
-fn one(connection: &mut Connection, trigger_id: Uuid) -> Result<Option<TriggerRecord>, Failure> {
+pub(super) fn one(connection: &mut Connection, trigger_id: Uuid) -> Result<Option<TriggerRecord>, Failure> {
     let transaction = connection.transaction()?;
     let sql = format!("SELECT {COLUMNS} FROM triggers WHERE trigger_id = ?1 AND deleted_at IS NULL");
     let found = transaction.prepare_cached(&sql)?.query_row([trigger_id.as_bytes()], bare).optional()?;
@@ -230,7 +238,7 @@ fn one(connection: &mut Connection, trigger_id: Uuid) -> Result<Option<TriggerRe
     Ok(Some(record))
 }
 
-fn list(
+pub(super) fn list(
     connection: &mut Connection,
     filter: &TriggerFilter,
     from: Option<Timestamp>,
@@ -261,7 +269,11 @@ fn list(
     Ok((records, count))
 }
 
-fn changes(connection: &mut Connection, after: u64, limit: usize) -> Result<Vec<TriggerChange>, Failure> {
+pub(super) fn changes_after(
+    connection: &mut Connection,
+    after: u64,
+    limit: usize,
+) -> Result<Vec<TriggerChange>, Failure> {
     let transaction = connection.transaction()?;
     let sql = format!("SELECT {COLUMNS} FROM triggers WHERE revision > ?1 ORDER BY revision LIMIT ?2");
     let mut statement = transaction.prepare_cached(&sql)?;
@@ -283,7 +295,10 @@ fn changes(connection: &mut Connection, after: u64, limit: usize) -> Result<Vec<
     Ok(changes)
 }
 
-fn state(connection: &mut Connection, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, Failure> {
+pub(super) fn state(
+    connection: &mut Connection,
+    keys: Vec<StateKey>,
+) -> Result<Vec<(StateKey, String)>, Failure> {
     let transaction = connection.transaction()?;
     let mut statement = transaction.prepare_cached(
         "SELECT state_data FROM trigger_state
@@ -306,7 +321,7 @@ fn state(connection: &mut Connection, keys: Vec<StateKey>) -> Result<Vec<(StateK
     Ok(found)
 }
 
-fn state_of(
+pub(super) fn state_of(
     connection: &Connection,
     trigger_id: Uuid,
     limit: usize,
@@ -327,146 +342,4 @@ fn state_of(
         found.push((key, state, moment(row, 5)?));
     }
     Ok(found)
-}
-
-/// Triggers' tables in SQLite.
-#[derive(Debug, Clone)]
-pub(super) struct SqliteTriggers(pub(super) SqliteStore);
-
-#[async_trait]
-impl TriggerStore for SqliteTriggers {
-    fn changes(&self) -> &Changes {
-        self.0.changes()
-    }
-
-    async fn put_trigger(
-        &self,
-        trigger: TriggerRecord,
-        expected: Option<u64>,
-        room: TriggerRoom,
-    ) -> Result<PutTrigger, StoreError> {
-        let heard = self.0.changes().clone();
-        let change = move |connection: &mut Connection| {
-            let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            let outcome = put(&transaction, &trigger, expected, room)?;
-            if let PutTrigger::Written(revision) = outcome {
-                transaction.commit()?;
-                heard.observe(TRIGGERS, revision);
-            }
-            Ok(outcome)
-        };
-        self.0.with_writer(change).await
-    }
-
-    async fn delete_trigger(
-        &self,
-        tenant_id: TenantId,
-        trigger_id: Uuid,
-        now: Timestamp,
-    ) -> Result<bool, StoreError> {
-        removals::remove(&self.0.engine(), Removal { tenant_id, trigger_id, now }).await
-    }
-
-    async fn trigger(&self, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
-        self.0.with_reader(move |connection| one(connection, trigger_id)).await
-    }
-
-    async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.with_reader(move |connection| list(connection, &filter, None)).await
-    }
-
-    async fn triggers_from(
-        &self,
-        filter: TriggerFilter,
-        from: Timestamp,
-    ) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.with_reader(move |connection| list(connection, &filter, Some(from))).await
-    }
-
-    async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
-        self.0.with_reader(move |connection| changes(connection, after, limit)).await
-    }
-
-    async fn trigger_state(&self, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
-        self.0.with_reader(move |connection| state(connection, keys)).await
-    }
-
-    async fn state_of_trigger(
-        &self,
-        trigger_id: Uuid,
-        limit: usize,
-    ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError> {
-        self.0.with_reader(move |connection| state_of(connection, trigger_id, limit)).await
-    }
-
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
-        steps::commit(&self.0.engine(), step, now).await
-    }
-
-    async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
-        self.0.with_reader(move |connection| watches::crowded(connection, triggers)).await
-    }
-
-    async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
-        self.0.with_reader(move |connection| watches::next(connection, stream)).await
-    }
-
-    async fn ended_watches(
-        &self,
-        stream: StreamId,
-        before: i64,
-        but: Vec<TenantId>,
-        limit: usize,
-    ) -> Result<Vec<Watch>, StoreError> {
-        self.0.with_reader(move |connection| watches::ended(connection, stream, before, &but, limit)).await
-    }
-
-    async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
-        self.0.with_writer(move |connection| watches::forget(connection, before, limit)).await
-    }
-
-    async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {
-        self.0.with_reader(move |connection| apart::behind(connection, stream)).await
-    }
-
-    async fn leave_behind(
-        &self,
-        lease: Lease,
-        stream: StreamId,
-        at: u64,
-        tenants: Vec<TenantId>,
-    ) -> Result<(), StoreError> {
-        apart_steps::leave_behind(&self.0.engine(), lease, stream, at, tenants).await
-    }
-
-    async fn take_back(
-        &self,
-        lease: Lease,
-        stream: StreamId,
-        at: u64,
-        tenant_id: TenantId,
-    ) -> Result<(), StoreError> {
-        apart_steps::take_back(&self.0.engine(), lease, stream, at, tenant_id).await
-    }
-
-    async fn begin_event(
-        &self,
-        stream: StreamId,
-        sequence_number: u64,
-        holder: Uuid,
-    ) -> Result<u32, StoreError> {
-        apart_steps::begin_event(&self.0.engine(), stream, sequence_number, holder).await
-    }
-
-    async fn processed_event(
-        &self,
-        stream: StreamId,
-        event_id: EventId,
-    ) -> Result<Option<ProcessedEvent>, StoreError> {
-        self.0.with_reader(move |connection| matches::processed(connection, stream, event_id)).await
-    }
-
-    async fn forget_processed(&self, before: Timestamp, limit: u64) -> Result<u64, StoreError> {
-        self.0.with_writer(move |connection| matches::forget(connection, before, limit)).await
-    }
 }

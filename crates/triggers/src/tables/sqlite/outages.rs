@@ -3,47 +3,19 @@
 
 use std::collections::HashSet;
 
-use bowline_store::tables::sqlite::{Failure, bump, database_time, fixed, moment, signed};
+use bowline_store::tables::sqlite::{database_time, fixed, moment};
 use bowline_types::{TenantId, Timestamp};
 use rusqlite::types::Type;
 use rusqlite::{Connection, Params, Row};
 use uuid::Uuid;
 
-use crate::tables::outages::{Disabling, RECENT_DAYS, ROWS_MAX};
-use crate::tables::{DisabledEndpoint, OutageReason, TRIGGERS};
+use crate::tables::outages::{RECENT_DAYS, ROWS_MAX};
+use crate::tables::{DisabledEndpoint, OutageReason};
 
 /// Disabled endpoints, as [`endpoint`] reads them.
 const DISABLED: &str = "SELECT o.trigger_id, t.tenant_id, t.name, o.reason, o.disabled_at, o.failing_since
      FROM endpoint_outages o JOIN triggers t USING (trigger_id)
      WHERE o.reason IS NOT NULL AND NOT t.enabled AND t.deleted_at IS NULL";
-
-/// The epoch of triggers afterwards; none if there is no such endpoint that is enabled.
-pub(crate) fn disable(connection: &Connection, disabling: Disabling) -> Result<Option<u64>, Failure> {
-    let Disabling { endpoint_id, reason, failing_since, now } = disabling;
-    let id = endpoint_id.as_bytes();
-    let is_enabled: bool = connection
-        .prepare_cached(
-            "SELECT EXISTS (SELECT 1 FROM triggers
-                 WHERE trigger_id = ?1 AND is_endpoint AND enabled AND deleted_at IS NULL)",
-        )?
-        .query_row([id], |row| row.get(0))?;
-    if !is_enabled {
-        return Ok(None);
-    }
-    let revision = bump(connection, TRIGGERS)?;
-    connection
-        .prepare_cached(
-            "UPDATE triggers SET enabled = 0, updated_at = ?2, revision = ?3 WHERE trigger_id = ?1",
-        )?
-        .execute((id, now.micros(), signed(revision)))?;
-    connection
-        .prepare_cached(
-            "INSERT OR REPLACE INTO endpoint_outages (trigger_id, failing_since, reason, disabled_at, is_told)
-             VALUES (?1, ?2, ?3, ?4, 0)",
-        )?
-        .execute((id, failing_since.map(Timestamp::micros), reason.as_str(), now.micros()))?;
-    Ok(Some(revision))
-}
 
 pub(crate) fn note_failing(
     connection: &Connection,
@@ -77,15 +49,6 @@ fn beginnings(connection: &Connection) -> rusqlite::Result<Vec<(Uuid, Timestamp)
     statement.query_map((), |row| Ok((Uuid::from_bytes(fixed(row, 0)?), moment(row, 1)?)))?.collect()
 }
 
-pub(crate) fn begin_anew(connection: &Connection, endpoint_id: Uuid, now: Timestamp) -> rusqlite::Result<()> {
-    connection
-        .prepare_cached(
-            "UPDATE endpoint_outages SET failing_since = ?2 WHERE trigger_id = ?1 AND reason IS NULL",
-        )?
-        .execute((endpoint_id.as_bytes(), now.micros()))
-        .map(drop)
-}
-
 pub(crate) fn disabled(
     connection: &Connection,
     endpoints: &[Uuid],
@@ -100,17 +63,6 @@ pub(crate) fn disabled(
 pub(crate) fn untold(connection: &Connection) -> rusqlite::Result<Vec<DisabledEndpoint>> {
     let which = "AND o.disabled_at IS NOT NULL AND NOT o.is_told ORDER BY o.disabled_at LIMIT ?1";
     list(connection, which, [ROWS_MAX])
-}
-
-pub(crate) fn told(
-    connection: &Connection,
-    endpoint_id: Uuid,
-    disabled_at: Timestamp,
-) -> rusqlite::Result<()> {
-    connection
-        .prepare_cached("UPDATE endpoint_outages SET is_told = 1 WHERE trigger_id = ?1 AND disabled_at = ?2")?
-        .execute((endpoint_id.as_bytes(), disabled_at.micros()))
-        .map(drop)
 }
 
 pub(crate) fn recent(connection: &Connection) -> rusqlite::Result<Vec<DisabledEndpoint>> {

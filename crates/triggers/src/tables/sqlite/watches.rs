@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use rusqlite::types::Value;
-use rusqlite::{Connection, OptionalExtension, Row, params, params_from_iter};
+use rusqlite::{Connection, Row, params, params_from_iter};
 use uuid::Uuid;
 
 use crate::tables::watches::OPEN_MAX;
@@ -119,7 +119,7 @@ fn reopen(
 }
 
 /// Those of the triggers that have too many open watches.
-pub(crate) fn crowded(connection: &Connection, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, Failure> {
+pub(crate) fn crowded(connection: &Connection, triggers: Vec<Uuid>) -> rusqlite::Result<Vec<Uuid>> {
     let mut count = connection.prepare_cached(&format!(
         "SELECT count(*) FROM (SELECT 1 FROM event_watches INDEXED BY event_watches_counted
              WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
@@ -233,19 +233,6 @@ fn keep(connection: &Connection, stream: StreamId, follow: &Follow) -> Result<()
     Ok(())
 }
 
-/// When the stream's first open watch ends.
-pub(crate) fn next(connection: &Connection, stream: StreamId) -> Result<Option<i64>, Failure> {
-    let (tenant_id, store_id) = (stream.tenant_id, stream.store_id);
-    let found = connection
-        .prepare_cached(
-            "SELECT ends_at FROM event_watches WHERE tenant_id = ?1 AND store_id = ?2 AND NOT is_followed
-             ORDER BY ends_at LIMIT 1",
-        )?
-        .query_row((tenant_id.as_bytes(), store_id.as_bytes()), |row| row.get(0))
-        .optional()?;
-    Ok(found)
-}
-
 /// Open watches that ended before a time, the first ones first, but for those of some organizations.
 pub(crate) fn ended(
     connection: &Connection,
@@ -253,7 +240,7 @@ pub(crate) fn ended(
     before: i64,
     but: &[TenantId],
     limit: usize,
-) -> Result<Vec<Watch>, Failure> {
+) -> rusqlite::Result<Vec<Watch>> {
     let others = vec!["?"; but.len()].join(", ");
     let sql = format!(
         "SELECT trigger_id, condition_id, organization_id, subject, occurrence, event_id, sequence_number, happened_at, ends_at
@@ -267,7 +254,7 @@ pub(crate) fn ended(
     values.push(Value::Integer(signed(limit as u64)));
     let mut statement = connection.prepare(&sql)?;
     let found = statement.query_map(params_from_iter(values), watch)?;
-    Ok(found.collect::<rusqlite::Result<_>>()?)
+    found.collect()
 }
 
 fn watch(row: &Row<'_>) -> rusqlite::Result<Watch> {
