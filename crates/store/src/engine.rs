@@ -1,7 +1,7 @@
 //! The engines as subsystems use them: each keeps its own tables in the line's database, and one transaction may hold
 //! writes of several owners.
 //!
-//! A subsystem writes native SQL twice, once an engine, and composes it over [`Tx`]: "insert these jobs, move that
+//! A subsystem writes its statements with [`crate::sql`], and composes them over [`Tx`]: "insert these jobs, move that
 //! cursor, remember this state" is one sequence of calls on either engine. [`Engine::transact`] commits all of it or
 //! nothing. This module refuses to know a table, and to build SQL.
 

@@ -1,5 +1,5 @@
 -- One row per origin. `state` is JSON and is replaced only together with `version`. `head` is the last signed tree, as JSON.
-CREATE TABLE checkpoint_logs (
+CREATE TABLE IF NOT EXISTS checkpoint_logs (
     log_id uuid PRIMARY KEY,
     version bigint NOT NULL,
     state text NOT NULL,
@@ -11,7 +11,7 @@ CREATE TABLE checkpoint_logs (
 );
 
 -- A log's signing keys, encrypted under the secrets key.
-CREATE TABLE checkpoint_keys (
+CREATE TABLE IF NOT EXISTS checkpoint_keys (
     log_id uuid NOT NULL,
     public_key bytea NOT NULL,
     sealed_key bytea NOT NULL,
@@ -21,7 +21,7 @@ CREATE TABLE checkpoint_keys (
 );
 
 -- `hashes` are the tree hashes that the entry completes. An entry that was recovered from a monitor may lack its statement.
-CREATE TABLE checkpoint_entries (
+CREATE TABLE IF NOT EXISTS checkpoint_entries (
     log_id uuid NOT NULL,
     entry_index bigint NOT NULL,
     entry bytea NOT NULL,
@@ -30,10 +30,10 @@ CREATE TABLE checkpoint_entries (
     batch_id uuid,
     PRIMARY KEY (log_id, entry_index)
 );
-CREATE INDEX checkpoint_entries_commitment ON checkpoint_entries (batch_id, log_id, entry_index);
+CREATE INDEX IF NOT EXISTS checkpoint_entries_commitment ON checkpoint_entries (batch_id, log_id, entry_index);
 
 -- The log has a stream's chain up to the position `logged`. After a restore, the database agrees with it only up to `agreed`.
-CREATE TABLE checkpoint_cursors (
+CREATE TABLE IF NOT EXISTS checkpoint_cursors (
     log_id uuid NOT NULL,
     tenant_id uuid NOT NULL,
     store_id uuid NOT NULL,
@@ -41,4 +41,4 @@ CREATE TABLE checkpoint_cursors (
     logged bigint NOT NULL,
     PRIMARY KEY (log_id, tenant_id, store_id)
 );
-CREATE INDEX checkpoint_cursors_rewound ON checkpoint_cursors (log_id) WHERE logged > agreed;
+CREATE INDEX IF NOT EXISTS checkpoint_cursors_rewound ON checkpoint_cursors (log_id) WHERE logged > agreed;
