@@ -71,7 +71,8 @@ fn the_older_spellings_are_the_same_settings() {
     );
     assert_eq!((config.bridge.credits.min_buffer, config.bridge.stager.batch_size), (5, 10));
     assert_eq!(found.data, Some("data/l1".into()));
-    assert_eq!(found.remarks.len(), 2, "{:?}", found.remarks);
+    assert!(found.is_in_memory);
+    assert_eq!(found.remarks.len(), 1, "{:?}", found.remarks);
 }
 
 #[test]
