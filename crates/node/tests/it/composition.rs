@@ -74,7 +74,9 @@ async fn every_operation_of_every_part_is_served_and_refuses_a_stranger() {
             let (status, text) = node.ask(&method, &asked, None).await;
             // A sender authenticates with its source's secret instead of a credential.
             if path.starts_with("/api/v1/inbound/") {
-                assert_eq!((status, is_public), (401, true), "{text}");
+                // The handshake needs none, but lacks its header here.
+                let expected = if method.eq_ignore_ascii_case("options") { 400 } else { 401 };
+                assert_eq!((status, is_public), (expected, true), "{text}");
                 continue;
             }
             assert_eq!((status, is_public), (401, false), "{method} {path}: {text}");
