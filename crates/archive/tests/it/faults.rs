@@ -73,7 +73,7 @@ pub(crate) async fn a_process_that_lost_its_lease_overwrites_no_file(database: A
     let rig = Rig::new(&database, 7).await;
     rig.run().await;
     let before = rig.files.contents.lock().unwrap().clone();
-    // The truncation makes any upload visible.
+    // A file that cannot be compared is uploaded again. The truncation makes that visible.
     rig.fail(Some(Fault::TruncatesWrites));
     *rig.files.revokes_lease.lock().unwrap() = Some(Arc::clone(&database));
     let result = rig.archiver.rewrite(rig.stream, vec![1]).await;

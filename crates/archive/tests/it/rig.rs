@@ -29,7 +29,7 @@ pub(crate) enum Fault {
 pub(crate) struct MemoryFiles {
     pub(crate) contents: Mutex<BTreeMap<String, Vec<u8>>>,
     pub(crate) fault: Mutex<Option<Fault>>,
-    /// If set, the next download takes the archiver's lease away in this database.
+    /// If set, the next download stalls until the archiver has lost its lease in this database, and then fails.
     pub(crate) revokes_lease: Mutex<Option<Arc<TestDatabase>>>,
 }
 
@@ -62,6 +62,7 @@ impl ArchiveFiles for MemoryFiles {
         let database = self.revokes_lease.lock().unwrap().take();
         if let Some(database) = database {
             database.execute("UPDATE leases SET epoch = epoch + 1").await;
+            return Err("timed out".to_owned());
         }
         let is_reachable = *self.fault.lock().unwrap() != Some(Fault::Unreachable);
         self.contents.lock().unwrap().get(name).filter(|_| is_reachable).cloned().ok_or("missing".to_owned())
