@@ -13,15 +13,14 @@ use redb::{
     Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _,
 };
 
-use super::code::CodeFolder;
+use super::code::{CODE, CodeFolder};
 use super::copy::{CACHE_BYTES, present};
 use super::encoding::{Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call};
 use super::records::{AgentRecord, NoticeRecord, StoreFault, Switches};
 use super::tables::{
-    self, AGENTS, DEPLOYMENTS, ID_BLOCKS, KEYS, LETTERS, MESSAGES, NOTICES, STATES, SWITCHES, TIMERS,
+    self, AGENTS, DEPLOYMENTS, FILE, ID_BLOCKS, KEYS, LETTERS, MESSAGES, NOTICES, STATES, SWITCHES, TIMERS,
     TOOL_CALLS,
 };
-use super::{CODE, FILE};
 use crate::model::deployment::DeploymentRecord;
 
 /// Faults of the copy in that folder, at most `limit`. Blocks.

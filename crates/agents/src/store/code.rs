@@ -17,6 +17,9 @@ use uuid::Uuid;
 
 use super::records::StoreFault;
 
+/// The folder of the modules, below the store's own folder.
+pub(super) const CODE: &str = "code";
+
 /// Code that no agent names stays this long, since a deployment under way may need it.
 const UNNAMED: Duration = Duration::from_secs(24 * 3_600);
 

@@ -6,14 +6,15 @@
 
 use std::path::Path;
 
-use bowline_durable::copy_table;
-use redb::{Builder, Database, Key, ReadOnlyTable, ReadTransaction, TableDefinition, TableError, Value};
+use bowline_durable::{Integrity, copy_table};
+use redb::{
+    Builder, Database, Key, ReadOnlyTable, ReadTransaction, ReadableDatabase as _, TableDefinition,
+    TableError, Value,
+};
 
-use super::code::CodeFolder;
+use super::code::{CODE, CodeFolder};
 use super::records::StoreFault;
-use super::replica::{UNSYNCED_MARKER, detach};
-use super::tables::TableVisitor;
-use super::{CODE, FILE, tables};
+use super::tables::{self, CLUSTER, FILE, META, PLACEMENTS, REPLICA, TableVisitor, UNSYNCED_MARKER};
 
 /// Memory for pages of the copy.
 pub(super) const CACHE_BYTES: usize = 16 << 20;
@@ -58,6 +59,23 @@ pub(crate) fn archive_at_rest(dir: &Path, folder: &Path) -> Result<bool, StoreFa
     }
     CodeFolder::open(dir.join(CODE))?.copy(&folder.join(CODE))?;
     Ok(true)
+}
+
+/// Turns a copy of a member's file into an unclustered store. Returns false for any other store, which stays as it is.
+pub(super) fn detach(path: &Path) -> Result<bool, redb::Error> {
+    // Writing to damaged pages would give them valid checksums.
+    let database = bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)?;
+    let is_replica = tables::format_of(&database.begin_read()?)? == tables::REPLICA_FORMAT;
+    if is_replica {
+        let transaction = database.begin_write()?;
+        transaction.delete_table(CLUSTER)?;
+        transaction.delete_table(REPLICA)?;
+        transaction.delete_table(PLACEMENTS)?;
+        transaction.open_table(META)?.insert("format", tables::FORMAT)?;
+        transaction.commit()?;
+    }
+    database.close()?;
+    Ok(is_replica)
 }
 
 /// A table, if the file has it: a former build may not have known it.

@@ -21,11 +21,10 @@ use redb::{Database, DatabaseError, ReadTransaction, ReadableDatabase, ReadableT
 
 use super::encoding::Damage;
 use super::indexes::{EncodedChange, StoreIndexes};
-use super::quarantine::Damages;
-use super::records::{Found, StoreFault, StoreFigures, StoreSettings, Written};
-use super::replica::{self, ReplicaView};
-use super::tables::{self, Tables};
-use super::writer::Job;
+use super::job::Job;
+use super::quarantine::stop_owners;
+use super::records::{Found, ReplicaView, StoreFault, StoreFigures, StoreSettings, Written};
+use super::tables::{self, Damages, Tables};
 use crate::model::MessageId;
 
 /// The longest write that the histogram resolves, in microseconds.
@@ -212,7 +211,7 @@ impl Engine {
         let damages = Damages { pages, ..Damages::default() };
         let database = opener(&file.path).map_err(|problem| file.fault(&redb::Error::from(problem)))?;
         let found = tables::format(&database).map_err(|problem| file.fault(&problem))?;
-        if found == replica::FORMAT {
+        if found == tables::REPLICA_FORMAT {
             return Err(StoreFault::Clustered(file.path.clone()));
         }
         if found > tables::FORMAT {
@@ -371,7 +370,7 @@ fn load(
         let take = |message, attempts| found.messages.push((Arc::new(message), attempts));
         let indexes = StoreIndexes::load(&mut tables, settings, died_with, &mut damages, take)?;
         tables.set_aside(&damages)?;
-        damages.stop_owners(&mut tables, &mut found)?;
+        stop_owners(&damages, &mut tables, &mut found)?;
         count(&tables, file)?;
         (indexes, tables.commit()?, found)
     };

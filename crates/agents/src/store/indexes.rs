@@ -14,9 +14,8 @@ use super::crash_journal::DEATH_ATTEMPTS;
 use super::encoding::{Damage, read_message};
 use super::ids::{Ids, remembered};
 use super::letters::LetterIndex;
-use super::quarantine::Damages;
 use super::records::{Change, StoreSettings, Written};
-use super::tables::Tables;
+use super::tables::{Damages, Tables};
 use super::waiting::{MessageLocation, WaitingMessages};
 use crate::model::{Delivery, Message, MessageId};
 

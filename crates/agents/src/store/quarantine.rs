@@ -5,72 +5,38 @@
 
 use std::io;
 
-use super::encoding::{Damage, json};
+use super::encoding::json;
 use super::records::Found;
-use super::tables::Tables;
+use super::tables::{DamagedRecord, Damages, Tables};
 use crate::model::AgentState;
 
-/// The damage that a start has found.
-#[derive(Default)]
-pub(super) struct Damages {
-    pub(super) records: Vec<DamagedRecord>,
-    /// The error of the file's page checksums.
-    pub(super) pages: Option<String>,
-}
-
-pub(super) struct DamagedRecord {
-    pub(super) table: &'static str,
-    pub(super) bytes: Vec<u8>,
-    /// The agent's id, if it is stored outside the record.
-    owner: Option<u128>,
-}
-
-impl Damages {
-    /// Whether a record stays in its table, since it could be read. Notes it otherwise.
-    pub(super) fn keeps(
-        &mut self,
-        table: &'static str,
-        owner: Option<u128>,
-        record: &[u8],
-        read: Result<(), Damage>,
-    ) -> bool {
-        if let Err(problem) = &read {
-            tracing::error!(component = "agents", table, %problem, "A damaged record is set aside");
-            self.records.push(DamagedRecord { table, bytes: record.to_vec(), owner });
-        }
-        read.is_ok()
+/// Stops the owners, both in the file and in `found`.
+pub(super) fn stop_owners(
+    damages: &Damages,
+    tables: &mut Tables<'_>,
+    found: &mut Found,
+) -> Result<(), redb::Error> {
+    let mut stops_all = damages.pages.is_some() && damages.records.is_empty();
+    for DamagedRecord { table, owner, .. } in &damages.records {
+        let Some(agent) = found.agents.iter_mut().find(|agent| Some(agent.id.uuid().as_u128()) == *owner)
+        else {
+            stops_all = true;
+            continue;
+        };
+        agent.state = AgentState::Failed;
+        agent.reason = Some(format!(
+            "a damaged record was removed from its {table}: restore a backup, or resume it to accept the loss"
+        ));
+        tables.agents.insert(agent.id.uuid().as_u128(), json(agent).map_err(io::Error::from)?.as_slice())?;
     }
-
-    pub(super) fn count(&self) -> u64 {
-        (self.records.len() as u64).max(self.pages.is_some().into())
+    if stops_all {
+        tracing::error!(
+            component = "agents",
+            problem = damages.pages,
+            "All agents are stopped because the owner of damaged data is unknown"
+        );
+        found.switches.agents_stopped = true;
+        tables.switches.insert("node", json(&found.switches).map_err(io::Error::from)?.as_slice())?;
     }
-
-    /// Stops the owners, both in the file and in `found`.
-    pub(super) fn stop_owners(&self, tables: &mut Tables<'_>, found: &mut Found) -> Result<(), redb::Error> {
-        let mut stops_all = self.pages.is_some() && self.records.is_empty();
-        for DamagedRecord { table, owner, .. } in &self.records {
-            let Some(agent) = found.agents.iter_mut().find(|agent| Some(agent.id.uuid().as_u128()) == *owner)
-            else {
-                stops_all = true;
-                continue;
-            };
-            agent.state = AgentState::Failed;
-            agent.reason = Some(format!(
-                "a damaged record was removed from its {table}: restore a backup, or resume it to accept the loss"
-            ));
-            tables
-                .agents
-                .insert(agent.id.uuid().as_u128(), json(agent).map_err(io::Error::from)?.as_slice())?;
-        }
-        if stops_all {
-            tracing::error!(
-                component = "agents",
-                problem = self.pages,
-                "All agents are stopped because the owner of damaged data is unknown"
-            );
-            found.switches.agents_stopped = true;
-            tables.switches.insert("node", json(&found.switches).map_err(io::Error::from)?.as_slice())?;
-        }
-        Ok(())
-    }
+    Ok(())
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bowline_cluster::Standing;
 use tokio::time::timeout;
 
-use super::{Store, StoreFault};
+use super::handle::Store;
+use super::records::StoreFault;
 
 /// Covers several elections.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(15);

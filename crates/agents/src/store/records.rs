@@ -3,6 +3,7 @@
 //! Agents, deployments, notices and switches are JSON on the disk: a new member needs a default, so that records of
 //! former builds can be read. This file refuses to know a table.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,6 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::replica::ClusterChange;
 use crate::model::deployment::DeploymentRecord;
 use crate::model::{
     AgentName, AgentState, Capability, FailureReason, KeptLine, KeyChange, Manifest, Message, MessageId,
@@ -27,6 +27,45 @@ pub(crate) struct StoreSettings {
     pub(crate) remember: Duration,
     /// Dead letters that are kept; the oldest leave first.
     pub(crate) letters_max: u64,
+}
+
+/// The settings that influence what is stored. The cluster uses the largest value of any member.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Limits {
+    pub(crate) remember_secs: u64,
+    pub(crate) letters_max: u64,
+    pub(crate) agents_max: u64,
+    pub(crate) per_tenant_max: u64,
+}
+
+impl Limits {
+    pub(super) fn widest(self, other: Self) -> Self {
+        Self {
+            remember_secs: self.remember_secs.max(other.remember_secs),
+            letters_max: self.letters_max.max(other.letters_max),
+            agents_max: self.agents_max.max(other.agents_max),
+            per_tenant_max: self.per_tenant_max.max(other.per_tenant_max),
+        }
+    }
+
+    pub(super) fn settings(self) -> StoreSettings {
+        StoreSettings { remember: Duration::from_secs(self.remember_secs), letters_max: self.letters_max }
+    }
+}
+
+/// The part of the replicated state that other threads read.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaView {
+    pub(crate) agents_by_node: BTreeMap<String, u64>,
+    /// The nodes that accept further agents.
+    pub(crate) eligible: BTreeSet<String>,
+    pub(crate) parked: u64,
+    pub(crate) limits: Limits,
+    pub(crate) modules: BTreeSet<Hash>,
+    pub(crate) secret_fingerprint: Option<String>,
+    pub(crate) notice_cursor: u64,
+    pub(crate) stop_index: u64,
+    pub(crate) breaker_index: u64,
 }
 
 /// The records of an opened store that belong into the memory.
@@ -87,6 +126,26 @@ pub(crate) enum Change {
     Code(Vec<u8>),
     /// A change of a cluster's own state.
     Cluster(ClusterChange),
+}
+
+/// A change that exists only in a cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ClusterChange {
+    /// The proposer hands its agents over. They get a new epoch even if the target no longer accepts work.
+    Move {
+        agents: Vec<AgentId>,
+        to: String,
+    },
+    /// Agents stop waiting for the return of their previous node.
+    PlaceParked,
+    /// The proposer's configured limits.
+    Limits(Limits),
+    /// The proposer's line has all notices below this number.
+    NoticesWritten(u64),
+    /// The emergency stop. It is separate from the breaker, so that concurrent changes cannot undo each other.
+    Stopped(bool),
+    Breaker(BreakerSwitch),
 }
 
 impl Change {

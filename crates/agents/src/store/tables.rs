@@ -13,12 +13,20 @@ use redb::{
 };
 use uuid::Uuid;
 
-use super::encoding::{opened, read_json, read_letter, read_timer, read_tool_call};
-use super::quarantine::Damages;
+use super::encoding::{Damage, opened, read_json, read_letter, read_timer, read_tool_call};
 use super::records::{Found, NoticeRecord, ToolCallRecord};
+
+/// The file, below the store's own folder.
+pub(super) const FILE: &str = "agents.redb";
 
 /// The version of the tables below. A newer one is refused with its number.
 pub(super) const FORMAT: u64 = 1;
+
+/// The format of a member's file. An unclustered node rejects it, because its writes would diverge from the log.
+pub(super) const REPLICA_FORMAT: u64 = 2;
+
+/// Exists from the start of a replica to its orderly end. Meanwhile the file on the disk may lag behind the log.
+pub(super) const UNSYNCED_MARKER: &str = "unsynced";
 
 /// Memory for pages of the file. Half of it holds the pages of a large write; reads are rare, since agents have their
 /// records in memory.
@@ -61,6 +69,12 @@ const ID_RUNS: TableDefinition<'static, u64, i64> = TableDefinition::new("id_run
 pub(super) const ID_BLOCKS: TableDefinition<'static, (u64, u8), Bytes> = TableDefinition::new("id_blocks");
 /// The table that a damaged record was in, and its bytes.
 const DAMAGED: TableDefinition<'static, u64, (&str, Bytes)> = TableDefinition::new("damaged");
+
+/// The rows of the consensus layer.
+pub(super) const CLUSTER: TableDefinition<'static, &str, Bytes> = TableDefinition::new("cluster");
+/// A replica's summary and the counters.
+pub(super) const REPLICA: TableDefinition<'static, &str, Bytes> = TableDefinition::new("replica");
+pub(super) const PLACEMENTS: TableDefinition<'static, u128, Bytes> = TableDefinition::new("placements");
 
 /// All tables, open for one write.
 pub(super) struct Tables<'t> {
@@ -174,6 +188,42 @@ impl<'t> Tables<'t> {
             self.damaged.pop_first()?;
         }
         Ok(())
+    }
+}
+
+/// The damage that a start has found.
+#[derive(Default)]
+pub(super) struct Damages {
+    pub(super) records: Vec<DamagedRecord>,
+    /// The error of the file's page checksums.
+    pub(super) pages: Option<String>,
+}
+
+pub(super) struct DamagedRecord {
+    pub(super) table: &'static str,
+    pub(super) bytes: Vec<u8>,
+    /// The agent's id, if it is stored outside the record.
+    pub(super) owner: Option<u128>,
+}
+
+impl Damages {
+    /// Whether a record stays in its table, since it could be read. Notes it otherwise.
+    pub(super) fn keeps(
+        &mut self,
+        table: &'static str,
+        owner: Option<u128>,
+        record: &[u8],
+        read: Result<(), Damage>,
+    ) -> bool {
+        if let Err(problem) = &read {
+            tracing::error!(component = "agents", table, %problem, "A damaged record is set aside");
+            self.records.push(DamagedRecord { table, bytes: record.to_vec(), owner });
+        }
+        read.is_ok()
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        (self.records.len() as u64).max(self.pages.is_some().into())
     }
 }
 

@@ -5,21 +5,26 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bowline_runtime::ManualClock;
-use bowline_types::{EventId, TenantId};
+use bowline_types::{AgentId, EventId, TenantId, Timestamp};
+use bowline_ves::Hash;
 use redb::backends::FileBackend;
 use redb::{Builder, ReadTransaction, ReadableDatabase as _, StorageBackend, TableHandle as _};
 use tempfile::TempDir;
+use tokio::sync::oneshot;
 
 use super::crash_journal::DEATH_ATTEMPTS;
+use super::records::Written;
+use super::tables::FILE;
 use super::*;
 use crate::model::{
-    AgentState, Content, Delivery, FailureReason, KeyChange, Manifest, Message, MessagePriority, Party,
-    Performative,
+    AgentState, Content, Delivery, FailureReason, KeyChange, Manifest, Message, MessageId, MessagePriority,
+    Party, Performative,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);

@@ -8,8 +8,9 @@ use redb::ReadableTable as _;
 use uuid::Uuid;
 
 use super::encoding::{read_letter, read_message, read_tool_call};
+use super::handle::Store;
+use super::records::{LetterRecord, StoreFault, ToolCallRecord};
 use super::tables::{LETTERS, MESSAGES, TOOL_CALLS};
-use super::{LetterRecord, Store, StoreFault, ToolCallRecord};
 use crate::model::Message;
 
 pub(crate) enum UnfinishedRecord {

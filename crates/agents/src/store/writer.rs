@@ -4,7 +4,6 @@
 //! once if they may be repeated after a crash. While the disk is full, callers that wait are refused, and all other
 //! changes wait until there is room. This file refuses to know what a change is.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -14,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::engine::{Engine, StoreFile};
-use super::indexes::EncodedChange;
+use super::job::Job;
 use super::records::{StoreFault, Written};
 
 /// Jobs of one group, and the approximate bytes of their records.
@@ -29,46 +28,6 @@ const REST: Duration = Duration::from_millis(200);
 
 /// The pause between two attempts to write a group that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-
-type Then = Box<dyn FnOnce(Result<Written, StoreFault>) + Send>;
-
-/// The answer to a caller, given exactly once. Dropping it says that the job was not written.
-pub(super) struct Answer(Option<Then>);
-
-impl Answer {
-    pub(super) fn new(then: impl FnOnce(Result<Written, StoreFault>) + Send + 'static) -> Self {
-        Self(Some(Box::new(then)))
-    }
-
-    pub(super) fn give(mut self, result: Result<Written, StoreFault>) {
-        if let Some(then) = self.0.take() {
-            tell(then, result);
-        }
-    }
-}
-
-impl Drop for Answer {
-    fn drop(&mut self) {
-        if let Some(then) = self.0.take() {
-            tell(then, Err(StoreFault::Closed));
-        }
-    }
-}
-
-/// A defect of one caller must not end the thread that writes for all of them.
-fn tell(then: Then, result: Result<Written, StoreFault>) {
-    if catch_unwind(AssertUnwindSafe(|| then(result))).is_err() {
-        tracing::error!(component = "agents", "A callback failed after a write to the agents' store");
-    }
-}
-
-/// Changes that are written together, and the answer to their caller.
-pub(super) struct Job {
-    pub(super) changes: Vec<EncodedChange>,
-    /// Whether the caller waits, and must learn of a failure soon.
-    pub(super) is_awaited: bool,
-    pub(super) answer: Answer,
-}
 
 enum Command {
     Write(Job),

@@ -13,15 +13,17 @@ use redb::ReadableTable as _;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
-use super::command::{ClusterChange, DecodedJob};
 use super::placement::Placement;
 use super::state::{ReplicaState, ReplicaTables, record_of};
 use super::updates::{PlacementCause, Update};
 use crate::model::{FailureReason, Message};
 use crate::store::code::CodeFolder;
+use crate::store::command::DecodedJob;
 use crate::store::encoding::{Damage, encoded, read_json};
 use crate::store::indexes::EncodedChange;
-use crate::store::{AgentRecord, Change, LetterAddress, LetterRecord, StoreFault, Written};
+use crate::store::records::{
+    AgentRecord, Change, ClusterChange, LetterAddress, LetterRecord, StoreFault, Written,
+};
 
 /// The application of one input.
 pub(super) struct Application<'a, 't> {

@@ -8,19 +8,15 @@ use std::io;
 use std::path::Path;
 
 use bowline_cluster::{Frozen, StorageCheck, TableDigest};
-use bowline_durable::{Integrity, sync_folder};
-use redb::{
-    Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _, Value,
-};
+use bowline_durable::sync_folder;
+use redb::{Key, ReadTransaction, ReadableTable as _, TableDefinition, TableHandle as _, Value};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use super::io_error;
-use super::state::{CLUSTER, PLACEMENTS, REPLICA};
-use crate::store::code::CodeFolder;
-use crate::store::copy::{CACHE_BYTES, Copier, present};
-use crate::store::tables::{self, META, TableVisitor};
-use crate::store::{CODE, FILE, faults};
+use crate::store::check::faults;
+use crate::store::code::{CODE, CodeFolder};
+use crate::store::copy::{Copier, detach, present};
+use crate::store::tables::{self, CLUSTER, FILE, PLACEMENTS, REPLICA, TableVisitor};
 
 /// The folder of the copies that a deep verification checks.
 pub(super) const CHECKS: &str = "verify";
@@ -86,23 +82,6 @@ impl TableVisitor for Digests<'_> {
     }
 }
 
-/// Turns a copy of a member's file into an unclustered store. Returns false for any other store, which stays as it is.
-pub(in crate::store) fn detach(path: &Path) -> Result<bool, redb::Error> {
-    // Writing to damaged pages would give them valid checksums.
-    let database = bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)?;
-    let is_replica = tables::format_of(&database.begin_read()?)? == super::FORMAT;
-    if is_replica {
-        let transaction = database.begin_write()?;
-        transaction.delete_table(CLUSTER)?;
-        transaction.delete_table(REPLICA)?;
-        transaction.delete_table(PLACEMENTS)?;
-        transaction.open_table(META)?.insert("format", tables::FORMAT)?;
-        transaction.commit()?;
-    }
-    database.close()?;
-    Ok(is_replica)
-}
-
 /// Copies the store, which MUST be synced and idle, and returns the check of the copy.
 pub(super) fn prepare_check(dir: &Path, code: &CodeFolder) -> io::Result<StorageCheck> {
     let folder = dir.join(CHECKS).join(Uuid::new_v4().to_string());
@@ -146,4 +125,14 @@ pub(super) fn set_aside(dir: &Path) -> io::Result<()> {
         fs::rename(&path, path.with_extension("before-rebuild"))?;
     }
     sync_folder(dir)
+}
+
+pub(super) fn io_error(error: redb::Error) -> io::Error {
+    match error {
+        error if bowline_durable::is_damage(&error) => {
+            io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+        }
+        redb::Error::Io(error) => error,
+        error => io::Error::other(error.to_string()),
+    }
 }

@@ -8,13 +8,12 @@ use redb::ReadableTable as _;
 use serde_json::json;
 
 use super::apply::{Application, Author, patched};
-use super::command::ClusterChange;
 use super::placement::{Placement, accepts_work};
-use super::state::{Limits, record_of};
+use super::state::record_of;
 use super::updates::{PlacedAgent, PlacementCause, Update};
 use crate::model::deployment::{DeploymentRecord, DeploymentState};
 use crate::store::encoding::read_json;
-use crate::store::{Change, Written};
+use crate::store::records::{Change, ClusterChange, Limits, Written};
 
 /// How long a module that no agent names is kept, since a deployment in progress may need it.
 const UNUSED_MODULE_MICROS: i64 = 24 * 3_600 * 1_000_000;

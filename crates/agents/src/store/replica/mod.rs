@@ -4,11 +4,9 @@
 //! the restarts, clocks and batching. The host learns of a change, and its caller of the result, only after the local apply.
 
 mod apply;
-mod command;
 mod files;
 mod membership;
 mod placement;
-mod proposer;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -28,25 +26,20 @@ use bowline_types::AgentId;
 use redb::{Database, Durability, ReadableDatabase as _, ReadableTable as _, WriteTransaction};
 
 use self::apply::{Application, JobResult};
-pub(crate) use self::command::{ClusterChange, Fence};
-pub(super) use self::files::detach;
+use self::files::io_error;
 pub(crate) use self::placement::{Placement, Unit};
-pub(super) use self::proposer::Proposer;
-use self::state::{CLUSTER, ReplicaState, ReplicaTables, Summary};
-pub(crate) use self::state::{Limits, ReplicaView};
+use self::state::{ReplicaState, ReplicaTables, Summary};
 pub(crate) use self::updates::{PlacedAgent, PlacementCause, Update};
-use super::code::CodeFolder;
+use super::code::{CodeFolder, failed};
+use super::command;
 use super::copy::present;
 use super::crash_journal::DEATH_ATTEMPTS;
 use super::engine::{StoreFile, count};
-use super::{Change, Inner, Sink, Store, StoreFault, tables};
+use super::handle::{Inner, Sink, Store};
+use super::proposer::Proposer;
+use super::records::{Change, ClusterChange, Limits, StoreFault};
+use super::tables::{self, CLUSTER, FILE, REPLICA_FORMAT, UNSYNCED_MARKER};
 use crate::model::MessageId;
-
-/// The format of a member's file. An unclustered node rejects it, because its writes would diverge from the log.
-pub(super) const FORMAT: u64 = 2;
-
-/// Exists from the start of a replica to its orderly end. Meanwhile the file on the disk may lag behind the log.
-pub(super) const UNSYNCED_MARKER: &str = "unsynced";
 
 /// What a replica needs to know about its node.
 #[derive(Debug, Clone)]
@@ -98,8 +91,8 @@ impl Replica {
         // These are the remains of an interrupted verification, if the folder exists.
         drop(std::fs::remove_dir_all(dir.join(files::CHECKS)));
         let died_with = crash_journal.all();
-        crash_journal.clear().map_err(super::failed(dir))?;
-        std::fs::write(dir.join(UNSYNCED_MARKER), "").map_err(super::failed(dir))?;
+        crash_journal.clear().map_err(failed(dir))?;
+        std::fs::write(dir.join(UNSYNCED_MARKER), "").map_err(failed(dir))?;
         let proposer = Arc::new(Proposer::new(Arc::clone(&file)));
         let store = Store(OpaqueArc::new(Inner {
             sink: Sink::Log(Arc::clone(&proposer)),
@@ -135,10 +128,10 @@ impl Replica {
         let opened = bowline_durable::open(&self.file().path, tables::CACHE_BYTES, Integrity::Verify)
             .map_err(redb::Error::from);
         let opened = opened.and_then(|database| match tables::format(&database)? {
-            found if found > FORMAT => Err(io::Error::other(StoreFault::Format {
+            found if found > REPLICA_FORMAT => Err(io::Error::other(StoreFault::Format {
                 path: self.file().path.clone(),
                 found,
-                known: FORMAT,
+                known: REPLICA_FORMAT,
             })
             .into()),
             _ => Ok(database),
@@ -181,7 +174,7 @@ impl Replica {
 
     /// Stops using the file after an error, since the indexes no longer match it.
     fn unusable(&mut self, error: redb::Error) -> io::Error {
-        self.state = Err(format!("{}: {error}", super::FILE));
+        self.state = Err(format!("{FILE}: {error}"));
         self.end_session(vec![Update::Reset(Vec::new())]);
         io_error(error)
     }
@@ -395,15 +388,5 @@ impl Drop for Replica {
             // If the marker stays, only a backup at rest is refused.
             drop(std::fs::remove_file(self.dir.join(UNSYNCED_MARKER)));
         }
-    }
-}
-
-fn io_error(error: redb::Error) -> io::Error {
-    match error {
-        error if bowline_durable::is_damage(&error) => {
-            io::Error::new(io::ErrorKind::InvalidData, error.to_string())
-        }
-        redb::Error::Io(error) => error,
-        error => io::Error::other(error.to_string()),
     }
 }

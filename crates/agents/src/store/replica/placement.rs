@@ -11,7 +11,7 @@ use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 
 use crate::model::deployment::instance_id;
-use crate::store::AgentRecord;
+use crate::store::records::AgentRecord;
 
 /// The owner of an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,45 +3,28 @@
 //! Everything that influences a later write is stored, so a replica that restarts continues exactly like one that does not.
 //! Loading repairs nothing: damage means that the replica must be rebuilt.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::time::Duration;
 
 use bowline_cluster::{HostStatus, SessionId};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
-use redb::{ReadableTable as _, Table, TableDefinition, WriteTransaction};
+use redb::{ReadableTable as _, Table, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::placement::{Directory, Placement, accepts_work};
 use crate::store::encoding::{Damage, json, read_json};
 use crate::store::indexes::StoreIndexes;
-use crate::store::quarantine::Damages;
-use crate::store::tables::Tables;
-use crate::store::{Found, StoreSettings, Switches};
+use crate::store::records::{Found, Limits, ReplicaView, Switches};
+use crate::store::tables::{Damages, PLACEMENTS, REPLICA, REPLICA_FORMAT, Tables};
 
 type Record = &'static [u8];
-
-/// The rows of the consensus layer.
-pub(super) const CLUSTER: TableDefinition<'static, &str, Record> = TableDefinition::new("cluster");
-/// The [`Summary`] and the counters.
-pub(super) const REPLICA: TableDefinition<'static, &str, Record> = TableDefinition::new("replica");
-pub(super) const PLACEMENTS: TableDefinition<'static, u128, Record> = TableDefinition::new("placements");
 
 pub(super) struct ReplicaTables<'t> {
     pub(super) store: Tables<'t>,
     pub(super) placements: Table<'t, u128, Record>,
     replica: Table<'t, &'static str, Record>,
-}
-
-/// The settings that influence what is stored. The cluster uses the largest value of any member.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Limits {
-    pub(crate) remember_secs: u64,
-    pub(crate) letters_max: u64,
-    pub(crate) agents_max: u64,
-    pub(crate) per_tenant_max: u64,
 }
 
 /// Replicated state that belongs to no agent.
@@ -64,21 +47,6 @@ pub(super) struct Summary {
     pub(super) breaker_index: u64,
 }
 
-/// The part of the replicated state that other threads read.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ReplicaView {
-    pub(crate) agents_by_node: BTreeMap<String, u64>,
-    /// The nodes that accept further agents.
-    pub(crate) eligible: BTreeSet<String>,
-    pub(crate) parked: u64,
-    pub(crate) limits: Limits,
-    pub(crate) modules: BTreeSet<Hash>,
-    pub(crate) secret_fingerprint: Option<String>,
-    pub(crate) notice_cursor: u64,
-    pub(crate) stop_index: u64,
-    pub(crate) breaker_index: u64,
-}
-
 pub(super) struct ReplicaState {
     pub(super) indexes: StoreIndexes,
     pub(super) directory: Directory,
@@ -97,21 +65,6 @@ impl<'t> ReplicaTables<'t> {
             placements: transaction.open_table(PLACEMENTS)?,
             replica: transaction.open_table(REPLICA)?,
         })
-    }
-}
-
-impl Limits {
-    pub(super) fn widest(self, other: Self) -> Self {
-        Self {
-            remember_secs: self.remember_secs.max(other.remember_secs),
-            letters_max: self.letters_max.max(other.letters_max),
-            agents_max: self.agents_max.max(other.agents_max),
-            per_tenant_max: self.per_tenant_max.max(other.per_tenant_max),
-        }
-    }
-
-    pub(in crate::store) fn settings(self) -> StoreSettings {
-        StoreSettings { remember: Duration::from_secs(self.remember_secs), letters_max: self.letters_max }
     }
 }
 
@@ -161,7 +114,7 @@ impl ReplicaState {
 
     pub(super) fn save(&mut self, tables: &mut ReplicaTables<'_>) -> Result<(), redb::Error> {
         if !std::mem::replace(&mut self.is_adopted, true) {
-            tables.store.meta.insert("format", super::FORMAT)?;
+            tables.store.meta.insert("format", REPLICA_FORMAT)?;
         }
         if self.is_dirty {
             tables.replica.insert("summary", record_of(&self.summary)?.as_slice())?;

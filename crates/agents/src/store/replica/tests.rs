@@ -10,10 +10,10 @@ use proptest::test_runner::RngSeed;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::command::WireJob;
 use super::*;
 use crate::model::deployment::instance_id;
 use crate::model::{KeyChange, Message};
+use crate::store::command::{Fence, WireJob};
 use crate::store::encoding::encoded;
 use crate::store::indexes::EncodedChange;
 use crate::store::tests::{message, record};

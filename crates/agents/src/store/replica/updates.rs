@@ -14,8 +14,8 @@ use crate::model::deployment::DeploymentRecord;
 use crate::model::{Message, MessageId};
 use crate::store::encoding::{read_timer, read_tool_call};
 use crate::store::indexes::StoreIndexes;
+use crate::store::records::{AgentRecord, BreakerSwitch, NoticeRecord, TimerRecord, ToolCallRecord};
 use crate::store::tables::Tables;
-use crate::store::{AgentRecord, BreakerSwitch, NoticeRecord, TimerRecord, ToolCallRecord};
 
 /// `is_own` marks a change that this process proposed.
 #[derive(Debug)]

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bowline_cluster::SessionId;
 
 use super::command::{self, Fence, WireJob};
-use crate::store::StoreFault;
-use crate::store::engine::StoreFile;
-use crate::store::indexes::EncodedChange;
-use crate::store::writer::Answer;
+use super::engine::StoreFile;
+use super::indexes::EncodedChange;
+use super::job::Answer;
+use super::records::StoreFault;
 
 /// While this many groups are in flight, further jobs accumulate, so that groups grow with the load.
 const IN_FLIGHT_MAX: usize = 2;
@@ -21,7 +21,7 @@ const FULL_IN_FLIGHT_MAX: usize = 16;
 /// Keeps a group of small jobs within one chunk of the log.
 const GROUP_BYTES: usize = 192 << 10;
 
-pub(in crate::store) struct Proposer {
+pub(super) struct Proposer {
     file: Arc<StoreFile>,
     pending: Mutex<Pending>,
 }
@@ -45,11 +45,11 @@ struct Group {
 pub(super) struct Abandoned(Vec<Answer>);
 
 impl Proposer {
-    pub(in crate::store) fn new(file: Arc<StoreFile>) -> Self {
+    pub(super) fn new(file: Arc<StoreFile>) -> Self {
         Self { file, pending: Mutex::default() }
     }
 
-    pub(in crate::store) fn submit(&self, fence: Option<Fence>, changes: Vec<EncodedChange>, answer: Answer) {
+    pub(super) fn submit(&self, fence: Option<Fence>, changes: Vec<EncodedChange>, answer: Answer) {
         let job = WireJob::new(fence, changes);
         let mut pending = self.lock();
         if pending.session.is_none() {
@@ -65,7 +65,7 @@ impl Proposer {
     }
 
     /// Proposes waiting groups if there is capacity.
-    pub(in crate::store) fn flush(&self) {
+    pub(super) fn flush(&self) {
         self.send(&mut self.lock());
     }
 

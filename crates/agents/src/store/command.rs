@@ -10,13 +10,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::state::Limits;
+use super::encoding::{Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call};
+use super::indexes::EncodedChange;
+use super::records::{Change, ToolCallRecord};
 use crate::model::{KeyChange, MessageId};
-use crate::store::encoding::{
-    Damage, opened, read_json, read_letter, read_message, read_timer, read_tool_call,
-};
-use crate::store::indexes::EncodedChange;
-use crate::store::{BreakerSwitch, Change, ToolCallRecord};
 
 const FORMAT: u8 = 1;
 
@@ -25,26 +22,6 @@ const FORMAT: u8 = 1;
 pub(crate) struct Fence {
     pub(crate) agent: AgentId,
     pub(crate) epoch: u64,
-}
-
-/// A change that exists only in a cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ClusterChange {
-    /// The proposer hands its agents over. They get a new epoch even if the target no longer accepts work.
-    Move {
-        agents: Vec<AgentId>,
-        to: String,
-    },
-    /// Agents stop waiting for the return of their previous node.
-    PlaceParked,
-    /// The proposer's configured limits.
-    Limits(Limits),
-    /// The proposer's line has all notices below this number.
-    NoticesWritten(u64),
-    /// The emergency stop. It is separate from the breaker, so that concurrent changes cannot undo each other.
-    Stopped(bool),
-    Breaker(BreakerSwitch),
 }
 
 /// A job as it is in the log.

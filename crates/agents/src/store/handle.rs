@@ -1,0 +1,360 @@
+//! The handle through which the rest of the crate reads and writes the store.
+//!
+//! Reads go to the local file. Changes go to the writer's thread, or in a cluster to the proposer. This file does not apply the
+//! replicated log; `replica` does.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use bowline_cluster::Cluster;
+use bowline_runtime::{Clock, OpaqueArc};
+use bowline_types::{AgentId, Timestamp};
+use bowline_ves::Hash;
+use tokio::sync::oneshot;
+
+use super::code::{CODE, CodeFolder, failed};
+use super::command::Fence;
+use super::copy::{self, copy_file};
+use super::crash_journal::CrashJournal;
+use super::encoding::{encoded, opened, read_json, read_letter};
+use super::engine::{Engine, Opener, StoreFile};
+use super::indexes::EncodedChange;
+use super::job::{Answer, Job};
+use super::private;
+use super::proposer::Proposer;
+use super::records::{
+    Change, Found, LetterPage, LetterQuery, LetterRecord, NoticeRecord, ReplicaView, StoreFault,
+    StoreFigures, StoreSettings, Written,
+};
+use super::tables::{self, DEATHS, FILE, KEYS, LETTERS, NOTICES, STATES};
+use super::writer::Writer;
+use crate::model::MessageId;
+
+/// Bytes of contents after which an answer with dead letters ends.
+const LETTERS_BYTES_MAX: usize = 64 << 20;
+
+/// Keys with their values.
+pub(crate) type KeyRecords = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// The store of this node's agents. Clones are cheap and share one file.
+#[derive(Clone)]
+pub(crate) struct Store(pub(super) OpaqueArc<Inner>);
+
+pub(super) struct Inner {
+    pub(super) sink: Sink,
+    pub(super) file: Arc<StoreFile>,
+    pub(super) code: CodeFolder,
+    pub(super) crash_journal: CrashJournal,
+}
+
+/// Where changes go.
+pub(super) enum Sink {
+    File(Writer),
+    Log(Arc<Proposer>),
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.0.file.path.display())
+    }
+}
+
+impl Store {
+    /// Opens or creates the store below `dir`, and loads its records. Blocks.
+    pub(crate) fn open(
+        dir: &Path,
+        settings: StoreSettings,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(Self, Found), StoreFault> {
+        Self::open_with(dir, settings, clock, Box::new(tables::database))
+    }
+
+    pub(super) fn open_with(
+        dir: &Path,
+        settings: StoreSettings,
+        clock: Arc<dyn Clock>,
+        opener: Opener,
+    ) -> Result<(Self, Found), StoreFault> {
+        let (code, crash_journal, file) = Self::open_folder(dir)?;
+        // redb would initialize a truncated file as a new one. Modules show that it was in use.
+        if file.path.metadata().is_ok_and(|file| file.len() == 0)
+            && dir.join(CODE).read_dir().map_err(failed(dir))?.next().is_some()
+        {
+            let problem = "it is empty: restore a backup, or remove it to start without agents".to_owned();
+            return Err(StoreFault::File { path: file.path.clone(), problem });
+        }
+        let now = clock.now();
+        let (engine, found) = Engine::open(Arc::clone(&file), opener, settings, clock, &crash_journal.all())?;
+        // Without this, a new file may be missing after a power failure.
+        bowline_durable::sync_folder(dir).map_err(failed(dir))?;
+        // This comes after the raised attempts are on the disk.
+        crash_journal.clear().map_err(failed(dir))?;
+        // A damaged record may name code that is still needed, so nothing is removed then.
+        if file.figures().damaged == 0 && !found.switches.agents_stopped {
+            sweep(&code, &found, now);
+        }
+        let writer = Writer::start(engine, Arc::clone(&file))?;
+        Ok((Self(OpaqueArc::new(Inner { sink: Sink::File(writer), file, code, crash_journal })), found))
+    }
+
+    pub(super) fn open_folder(dir: &Path) -> Result<(CodeFolder, CrashJournal, Arc<StoreFile>), StoreFault> {
+        let code = CodeFolder::open(dir.join(CODE))?;
+        private::make_private(dir);
+        let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
+        Ok((code, crash_journal, Arc::new(StoreFile::new(dir.join(FILE))?)))
+    }
+
+    /// Starts proposing a replica's changes to its cluster.
+    pub(crate) fn connect(&self, cluster: Cluster) {
+        self.0.file.cluster.get_or_init(|| cluster);
+        if let Sink::Log(proposer) = &self.0.sink {
+            proposer.flush();
+        }
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        matches!(self.0.sink, Sink::Log(_))
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        self.0.file.cluster.get()
+    }
+
+    pub(crate) fn view(&self) -> Arc<ReplicaView> {
+        self.0.file.view()
+    }
+
+    /// A member that has applied this log index knows everything that this one knows.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.0.file.applied_index.load(Ordering::Acquire)
+    }
+
+    /// Writes changes together. `then` runs on the writer's thread, after those of all earlier calls: with true once
+    /// the changes are on the disk, and with false only if the store closes before. While the disk is full it waits.
+    ///
+    /// Changes that may be repeated after a crash go with the next write, and `then` does not wait for it: the end of a
+    /// message that is not `exactly_once`, or its attempts.
+    pub(crate) fn commit(&self, changes: Vec<Change>, then: impl FnOnce(bool) + Send + 'static) {
+        self.commit_as(None, changes, then);
+    }
+
+    /// Like [`Self::commit`], for the changes of an agent, which a cluster rejects once the agent has been placed again.
+    pub(crate) fn commit_as(
+        &self,
+        fence: Option<Fence>,
+        changes: Vec<Change>,
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        self.settle(fence, changes, move |written| then(written.is_some()));
+    }
+
+    /// Like [`Self::commit`]. `then` gets the messages that were left out, since their ids were accepted before; `None`
+    /// says that the store has closed, or that the agent is no longer on this node.
+    pub(crate) fn settle(
+        &self,
+        fence: Option<Fence>,
+        changes: Vec<Change>,
+        then: impl FnOnce(Option<Written>) + Send + 'static,
+    ) {
+        self.submit(fence, changes, false, Answer::new(move |result| then(result.ok())));
+    }
+
+    /// Like [`Self::settle`], for callers that wait. While the disk can't be written it is an error, and nothing is
+    /// written.
+    pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<Written, StoreFault> {
+        if let Some(problem) = self.0.file.stuck() {
+            return Err(StoreFault::Stuck(problem));
+        }
+        let (answer, told) = oneshot::channel();
+        // The receiver may be gone.
+        self.submit(None, changes, true, Answer::new(move |result| drop(answer.send(result))));
+        told.await.unwrap_or(Err(StoreFault::Closed))
+    }
+
+    /// Encodes on the caller's thread, to relieve the only one that writes.
+    fn submit(&self, fence: Option<Fence>, changes: Vec<Change>, is_awaited: bool, answer: Answer) {
+        let entry = |change| encoded(&change).map(|record| EncodedChange { change, record });
+        match changes.into_iter().map(entry).collect::<serde_json::Result<Vec<EncodedChange>>>() {
+            Ok(changes) => match &self.0.sink {
+                Sink::File(writer) => writer.send(Job { changes, is_awaited, answer }),
+                Sink::Log(proposer) => proposer.submit(fence, changes, answer),
+            },
+            Err(problem) => {
+                tracing::error!(component = "agents", %problem, "A record has no form on the disk and is not written");
+                answer.give(Err(StoreFault::Internal(problem.to_string())));
+            }
+        }
+    }
+
+    /// Why nothing can be written now.
+    pub(crate) fn is_stuck(&self) -> Option<String> {
+        self.0.file.stuck().or_else(|| match &self.0.sink {
+            Sink::File(writer) => writer.is_closed().then(|| "it is closed".to_owned()),
+            Sink::Log(_) => self.cluster()?.disk_problem(),
+        })
+    }
+
+    pub(crate) fn has_failed_sync(&self) -> bool {
+        self.0.file.sync_failure().is_some()
+    }
+
+    /// When the write in flight began.
+    pub(crate) fn writing_since(&self) -> Option<Instant> {
+        *self.0.file.writing_since()
+    }
+
+    /// An agent's keys with their values, by key. Reads the disk.
+    pub(crate) fn keys(&self, agent: AgentId) -> Result<KeyRecords, StoreFault> {
+        let (id, first): (u128, &[u8]) = (agent.uuid().as_u128(), &[]);
+        self.0.file.read(|file| {
+            let mut keys = Vec::new();
+            for row in file.open_table(KEYS)?.range((id, first)..(id.saturating_add(1), first))? {
+                let (key, record) = row?;
+                match opened(record.value()) {
+                    Ok(value) => keys.push((key.value().1.to_vec(), value.to_vec())),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("keys", &problem))),
+                }
+            }
+            Ok(Ok(keys))
+        })?
+    }
+
+    /// The state that an agent exported when it left the memory. Reads the disk.
+    pub(crate) fn state(&self, agent: AgentId) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.0.file.read(|file| {
+            let Some(record) = file.open_table(STATES)?.get(agent.uuid().as_u128())? else {
+                return Ok(Ok(None));
+            };
+            let state = opened(record.value()).map(<[u8]>::to_vec);
+            Ok(state.map_err(|problem| self.0.file.note_damage("states", &problem)).map(Some))
+        })?
+    }
+
+    /// Dead letters, newest first. Large letters may end a page before its limit. Reads the disk.
+    pub(crate) fn letters(&self, query: LetterQuery) -> Result<LetterPage, StoreFault> {
+        let key = |(died_at, message): (Timestamp, MessageId)| (died_at.micros(), message.uuid().as_u128());
+        let before = query.before.map_or((i64::MAX, u128::MAX), key);
+        let (tenant, agent) =
+            (query.tenant_id.map(|id| id.uuid().as_u128()), query.agent.map(|id| id.uuid().as_u128()));
+        // The address ends the record, so it can be compared without decoding the message.
+        let address = query.address.as_ref().map(serde_json::to_vec).transpose();
+        let address = address.map_err(|error| StoreFault::Internal(error.to_string()))?;
+        self.0.file.read(|file| {
+            let (mut letters, mut bytes) = (Vec::new(), 0);
+            for row in file.open_table(LETTERS)?.range(..before)?.rev() {
+                let (_, row) = row?;
+                let (of_tenant, of_agent, record) = row.value();
+                let has_address = address.as_ref().is_some_and(|address| record.ends_with(address));
+                if tenant.is_some_and(|id| id != of_tenant)
+                    || agent.is_some_and(|id| id != of_agent && !has_address)
+                {
+                    continue;
+                }
+                if letters.len() >= query.limit || bytes >= LETTERS_BYTES_MAX {
+                    return Ok(Ok(LetterPage { letters, is_last: false }));
+                }
+                bytes += record.len();
+                match read_letter(record) {
+                    Ok(letter) => letters.push(letter),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("letters", &problem))),
+                }
+            }
+            Ok(Ok(LetterPage { letters, is_last: true }))
+        })?
+    }
+
+    /// The dead letter of a message. Reads the disk.
+    pub(crate) fn letter(&self, id: MessageId) -> Result<Option<LetterRecord>, StoreFault> {
+        let id = id.uuid().as_u128();
+        self.0.file.read(|file| {
+            let Some(died_at) = file.open_table(DEATHS)?.get(id)? else { return Ok(Ok(None)) };
+            let Some(row) = file.open_table(LETTERS)?.get((died_at.value(), id))? else {
+                return Ok(Ok(None));
+            };
+            let (_, _, record) = row.value();
+            Ok(read_letter(record).map_err(|problem| self.0.file.note_damage("letters", &problem)).map(Some))
+        })?
+    }
+
+    /// Events that the line does not have yet, each with its number, oldest first. Reads the disk.
+    pub(crate) fn notices(&self, limit: usize) -> Result<Vec<(u64, NoticeRecord)>, StoreFault> {
+        self.0.file.read(|file| {
+            let mut notices = Vec::new();
+            for row in file.open_table(NOTICES)?.range(self.view().notice_cursor..)? {
+                if notices.len() >= limit {
+                    break;
+                }
+                let (number, record) = row?;
+                match read_json(record.value()) {
+                    Ok(notice) => notices.push((number.value(), notice)),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("notices", &problem))),
+                }
+            }
+            Ok(Ok(notices))
+        })?
+    }
+
+    /// Keeps a module's code; it is on the disk afterwards. Blocks.
+    pub(crate) fn put_code(&self, code: &[u8]) -> Result<Hash, StoreFault> {
+        self.0.code.put(code)
+    }
+
+    /// A module's code, checked against its hash. Reads the disk.
+    pub(crate) fn code(&self, hash: &Hash) -> Result<Vec<u8>, StoreFault> {
+        self.0.code.get(hash).map_err(|fault| match fault {
+            StoreFault::NoCode(_) | StoreFault::DamagedCode(_) if self.view().modules.contains(hash) => {
+                self.0.file.report_damage(fault)
+            }
+            other => other,
+        })
+    }
+
+    /// Copies the file, as it is at one moment, and the modules' code into an empty folder. Writes go on meanwhile.
+    /// `on_snapshot` runs as soon as that moment is fixed. Blocks.
+    pub(crate) fn archive(&self, folder: &Path, on_snapshot: impl FnOnce()) -> Result<(), StoreFault> {
+        let file = &self.0.file;
+        // The writer must wait for readers before it can close the file or open it again.
+        let halted = || match file.is_closing.load(Ordering::Acquire) {
+            true => Some(StoreFault::Closed),
+            false => file.stuck().map(StoreFault::Stuck),
+        };
+        file.read(|from| {
+            on_snapshot();
+            Ok(copy_file(from, &folder.join(FILE), &halted))
+        })??;
+        if self.is_replicated() {
+            copy::detach(&folder.join(FILE)).map_err(|error| copy::fault(folder, error))?;
+        }
+        self.0.code.copy(&folder.join(CODE))
+    }
+
+    /// The number of records, and the times of writes.
+    pub(crate) fn figures(&self) -> StoreFigures {
+        self.0.file.figures()
+    }
+
+    /// Writes all earlier changes, and closes the file. Later changes are refused.
+    pub(crate) async fn close(&self) {
+        if let Sink::File(writer) = &self.0.sink {
+            writer.close().await;
+        }
+    }
+
+    /// The file in which each thread notes the message that it has in hand.
+    pub(crate) fn crash_journal(&self) -> &CrashJournal {
+        &self.0.crash_journal
+    }
+}
+
+/// Removes the code that no agent names.
+fn sweep(code: &CodeFolder, found: &Found, now: Timestamp) {
+    let versions = found.agents.iter().flat_map(|agent| &agent.versions);
+    let named: HashSet<Hash> = versions.map(|version| version.code_hash).collect();
+    if let Err(error) = code.sweep(&named, now) {
+        tracing::warn!(component = "agents", %error, "Failed to remove unused agent code");
+    }
+}

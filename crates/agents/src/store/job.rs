@@ -1,0 +1,48 @@
+//! A job: changes that are written together, and the callback that reports their result.
+//!
+//! The callback runs exactly once, whether the job goes to the file or to a cluster's log, or is dropped.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::indexes::EncodedChange;
+use super::records::{StoreFault, Written};
+
+type Then = Box<dyn FnOnce(Result<Written, StoreFault>) + Send>;
+
+/// The answer to a caller, given exactly once. Dropping it says that the job was not written.
+pub(super) struct Answer(Option<Then>);
+
+impl Answer {
+    pub(super) fn new(then: impl FnOnce(Result<Written, StoreFault>) + Send + 'static) -> Self {
+        Self(Some(Box::new(then)))
+    }
+
+    pub(super) fn give(mut self, result: Result<Written, StoreFault>) {
+        if let Some(then) = self.0.take() {
+            tell(then, result);
+        }
+    }
+}
+
+impl Drop for Answer {
+    fn drop(&mut self) {
+        if let Some(then) = self.0.take() {
+            tell(then, Err(StoreFault::Closed));
+        }
+    }
+}
+
+/// A defect of one caller must not end the thread that writes for all of them.
+fn tell(then: Then, result: Result<Written, StoreFault>) {
+    if catch_unwind(AssertUnwindSafe(|| then(result))).is_err() {
+        tracing::error!(component = "agents", "A callback failed after a write to the agents' store");
+    }
+}
+
+/// Changes that are written together, and the answer to their caller.
+pub(super) struct Job {
+    pub(super) changes: Vec<EncodedChange>,
+    /// Whether the caller waits, and must learn of a failure soon.
+    pub(super) is_awaited: bool,
+    pub(super) answer: Answer,
+}
