@@ -4,7 +4,8 @@
 
 use std::path::PathBuf;
 
-use bowline_client::Call;
+use bowline_actions::responses::NamedAction;
+use bowline_client::{ApiError, Call};
 use bowline_files::Document;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -12,6 +13,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+use crate::apply::ApprovalRule;
 use crate::calls::{self, WaitArgs};
 use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
@@ -90,7 +92,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
                 Some(text) if context.is_json() => output::line(&text)?,
                 Some(text) => output::table(
                     ["name", "type", "approval", "callers"],
-                    response::data::<Vec<Value>>(&text)?.iter().map(row),
+                    response::data::<Vec<NamedAction>>(&text)?
+                        .into_iter()
+                        .map(row)
+                        .collect::<Result<Vec<_>, _>>()?,
                 )?,
             }
         }
@@ -129,12 +134,8 @@ async fn call(context: &Context, options: CallOptions) -> Outcome {
     })
 }
 
-fn row(action: &Value) -> [String; 4] {
-    let callers: Vec<_> = action["callers"].as_array().into_iter().flatten().map(plain).collect();
-    [
-        plain(&action["name"]),
-        plain(&action["action_type"]),
-        plain(&action["approval"]["workflow"]),
-        callers.join(", "),
-    ]
+fn row(action: NamedAction) -> Result<[String; 4], ApiError> {
+    let rule = action.approval.as_ref().map(response::read::<ApprovalRule>).transpose()?;
+    let workflow = rule.map(|rule| rule.workflow).unwrap_or_default();
+    Ok([action.name, action.action_type, workflow, action.callers.join(", ")])
 }

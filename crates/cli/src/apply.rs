@@ -64,6 +64,14 @@ pub(crate) struct Options {
     organization: Option<TenantId>,
 }
 
+/// The `approval` of a named action, which its response type holds as plain JSON.
+#[cfg(any(feature = "approvals", feature = "triggers"))]
+#[derive(serde::Deserialize)]
+pub(crate) struct ApprovalRule {
+    /// The workflow's name or ID.
+    pub(crate) workflow: String,
+}
+
 /// What applying one resource would do. It has no `Debug`, because the body holds secrets.
 #[derive(Default)]
 struct Plan {

@@ -3,19 +3,21 @@
 //! The node validates an action and compares its secrets. The rules that span several resources are checked against the state
 //! that the whole file would leave.
 
+use bowline_actions::responses::{ActionSettings, NamedAction};
 use bowline_client::Call;
 use bowline_gateway::responses::QuotaDemand;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Plan;
-use super::api::{Api, SETTINGS, text};
+use super::api::{Api, SETTINGS};
 use super::file::{INLINE_CONTRACT_CALLS, Kind, Resource};
 use crate::terminal::exit::Failure;
+use crate::terminal::response::{self, Verbatim};
 
 #[derive(Deserialize)]
 struct Checked {
-    data: Value,
+    data: Verbatim<NamedAction>,
     changed: bool,
     #[serde(default)]
     quotas: Vec<QuotaDemand>,
@@ -24,24 +26,24 @@ struct Checked {
 pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
     let body = without(&resource.definition, "name");
     let checked = api.send(Call::post(&["api", "v1", "actions", &resource.name, "check"], &body)?).await?;
-    let Checked { data, changed, quotas } = crate::terminal::response::read(&checked)?;
+    let Checked { data, changed, quotas } = response::read(&checked)?;
     if is_approved_contract_call(&data) && allows_inline_contract_calls(api, file).await? {
         return Err(Failure::usage("inline contract calls would bypass this approval")
             .next(format!("add `settings: {{{INLINE_CONTRACT_CALLS}: false}}` to the file")));
     }
     #[cfg(feature = "approvals")]
-    if let Some(workflow) = data["approval"]["workflow"].as_str() {
-        super::workflows::check_callable(api, workflow, file).await?;
+    if let Some(rule) = &data.approval {
+        let super::ApprovalRule { workflow } = response::read(rule)?;
+        super::workflows::check_callable(api, &workflow, file).await?;
     }
     let comparable = |action: &Value| without(action, "definition_hash");
-    let stored = api.find(Kind::Action, &resource.name).await?;
-    let is_redefined =
-        stored.as_ref().is_some_and(|stored| stored["definition_hash"] != data["definition_hash"]);
-    let callers = |action: &Value| action["callers"].as_array().cloned().unwrap_or_default();
-    let mut removed = stored.as_ref().map(callers).unwrap_or_default();
-    removed.retain(|caller| !callers(&data).contains(caller));
-    let mut plan = Plan::new(stored, body, &comparable(&data), comparable);
-    for caller in removed.iter().map(text) {
+    let stored = api.find::<NamedAction>(Kind::Action, &resource.name).await?;
+    let is_redefined = stored.as_ref().is_some_and(|stored| stored.definition_hash != data.definition_hash);
+    let mut removed = stored.as_ref().map_or_else(Vec::new, |stored| stored.callers.clone());
+    removed.retain(|caller| !data.callers.contains(caller));
+    let mut plan =
+        Plan::new(stored.map(|stored| stored.document), body, &comparable(&data.document), comparable);
+    for caller in removed {
         plan.warnings.push(format!(
             "{caller} is removed from the callers; unsent calls of unlisted callers are never sent"
         ));
@@ -58,9 +60,11 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
 pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
     let desired = &resource.definition;
     if desired[INLINE_CONTRACT_CALLS] == true {
-        for action in api.all(Kind::Action).await?.iter().filter(|action| is_approved_contract_call(action)) {
-            let name = text(&action["name"]);
-            if !file.iter().any(|declared| declared.is(Kind::Action, &name)) {
+        for listed in api.all(Kind::Action).await?.iter() {
+            let name = &listed.name;
+            if is_approved_contract_call(&response::read(&listed.document)?)
+                && !file.iter().any(|declared| declared.is(Kind::Action, name))
+            {
                 return Err(Failure::usage(format!(
                     "inline contract calls would bypass the approval of the action {name}"
                 ))
@@ -68,20 +72,16 @@ pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resourc
             }
         }
     }
-    let stored: Value = api.data(Call::get(SETTINGS)).await?;
-    if stored[INLINE_CONTRACT_CALLS] != desired[INLINE_CONTRACT_CALLS] {
+    let stored: Verbatim<ActionSettings> = api.data(Call::get(SETTINGS)).await?;
+    if desired[INLINE_CONTRACT_CALLS] != stored.inline_contract_calls {
         match desired[INLINE_CONTRACT_CALLS] == true {
             // The node would object to approvals that the file removes first.
             true => api.require_admin().await?,
             false => api.check_settings(desired).await?,
         }
     }
-    Ok(Plan::new(
-        Some(stored),
-        desired.clone(),
-        desired,
-        |stored| json!({ INLINE_CONTRACT_CALLS: stored[INLINE_CONTRACT_CALLS] }),
-    ))
+    let current = json!(*stored);
+    Ok(Plan::new(Some(stored.document), desired.clone(), desired, |_| current))
 }
 
 /// Writes an action, a setting or an inbound source.
@@ -97,19 +97,18 @@ pub(super) async fn write(api: &Api, resource: &Resource, plan: &Plan) -> Result
 
 /// The setting's value once the file is applied.
 pub(super) async fn allows_inline_contract_calls(api: &Api, file: &[Resource]) -> Result<bool, Failure> {
-    let settings = match file.iter().find(|declared| declared.kind == Kind::Setting) {
-        Some(declared) => declared.definition.clone(),
-        None => match api.data(Call::get(SETTINGS)).await {
-            // Earlier releases have no such setting. The node enforces it for a key that cannot read it.
-            Err(error) if matches!(error.status(), Some(403 | 404 | 501)) => return Ok(true),
-            settings => settings?,
-        },
-    };
-    Ok(settings[INLINE_CONTRACT_CALLS] != false)
+    if let Some(declared) = file.iter().find(|declared| declared.kind == Kind::Setting) {
+        return Ok(declared.definition[INLINE_CONTRACT_CALLS] != false);
+    }
+    match api.data::<ActionSettings>(Call::get(SETTINGS)).await {
+        // Earlier releases have no such setting. The node enforces it for a key that cannot read it.
+        Err(error) if matches!(error.status(), Some(403 | 404 | 501)) => Ok(true),
+        settings => Ok(settings?.inline_contract_calls),
+    }
 }
 
-fn is_approved_contract_call(action: &Value) -> bool {
-    action["action_type"] == "call_contract" && !action["approval"].is_null()
+fn is_approved_contract_call(action: &NamedAction) -> bool {
+    action.action_type == "call_contract" && action.approval.is_some()
 }
 
 fn without(object: &Value, member: &str) -> Value {

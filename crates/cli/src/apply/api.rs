@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use bowline_client::{ApiError, Call, Client, answers};
 use bowline_gateway::responses::{QuotaDemand, WriteCheck};
 use bowline_types::TenantId;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::local::Remembered;
-use crate::terminal::response::{self, Envelope};
+use crate::terminal::response::{self, Envelope, Verbatim};
 
 pub(super) const SETTINGS: &[&str] = &["api", "v1", "action-settings"];
 
@@ -36,7 +37,22 @@ pub(super) struct Api {
     /// Whether resources with secrets are written even if nothing else differs.
     pub(super) updates_secrets: bool,
     /// The lists that have been read, by kind.
-    lists: RefCell<BTreeMap<&'static str, Rc<[Value]>>>,
+    lists: RefCell<BTreeMap<&'static str, Rc<[Verbatim<Listed>]>>>,
+}
+
+/// The members that identify a listed resource of any kind.
+#[derive(Deserialize)]
+pub(super) struct Listed {
+    /// Actions and inbound sources have none.
+    id: Option<String>,
+    pub(super) name: String,
+}
+
+impl Listed {
+    /// Whether it has this name or ID.
+    pub(super) fn is(&self, kind: Kind, name: &str) -> bool {
+        self.id.as_deref() == Some(name) || kind.is_same_name(&self.name, name)
+    }
 }
 
 impl Api {
@@ -107,12 +123,16 @@ impl Api {
     }
 
     /// All items in `member` of a paginated response.
-    pub(super) async fn list(&self, call: &Call, member: &str) -> Result<Vec<Value>, Failure> {
+    pub(super) async fn list<T: DeserializeOwned>(
+        &self,
+        call: &Call,
+        member: &str,
+    ) -> Result<Vec<T>, Failure> {
         let (mut all, mut cursor) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
             let page =
                 self.send(call.clone().query("limit", Some(PAGE_ITEMS)).query("cursor", cursor)).await?;
-            all.extend_from_slice(items(&page[member]));
+            all.extend(response::read::<Vec<T>>(&page[member])?);
             cursor = match &page["next"] {
                 Value::Null => return Ok(all),
                 next => Some(text(next)),
@@ -122,10 +142,10 @@ impl Api {
     }
 
     /// All workflows, actions, endpoints, triggers or inbound sources.
-    pub(super) async fn all(&self, kind: Kind) -> Result<Rc<[Value]>, Failure> {
+    pub(super) async fn all(&self, kind: Kind) -> Result<Rc<[Verbatim<Listed>]>, Failure> {
         if !self.lists.borrow().contains_key(kind.noun()) {
             let call = Call::get(&["api", "v1", &kind.collection()]);
-            let list = match kind {
+            let list: Vec<Verbatim<Listed>> = match kind {
                 Kind::Workflow => {
                     let call = Call::get(&["approvals", "api", "v1", "workflows"]);
                     self.list(&call.query("status", Some("PUBLISHED")), "data").await?
@@ -139,17 +159,24 @@ impl Api {
     }
 
     /// The one of [`Self::all`] with this name or id. The node allows equal names, which are an error here.
-    pub(super) async fn find(&self, kind: Kind, name: &str) -> Result<Option<Value>, Failure> {
+    pub(super) async fn find<T: DeserializeOwned>(
+        &self,
+        kind: Kind,
+        name: &str,
+    ) -> Result<Option<Verbatim<T>>, Failure> {
         let all = self.all(kind).await?;
-        let mut found =
-            all.iter().filter(|item| item["id"] == name || kind.is_same_name(&text(&item["name"]), name));
+        let mut found = all.iter().filter(|item| item.is(kind, name));
         match (found.next(), found.next()) {
             (Some(one), Some(other)) => {
-                let cause =
-                    format!("the {} {} and {} are both named {name}", kind.plural(), one["id"], other["id"]);
+                let cause = format!(
+                    "the {} {} and {} are both named {name}",
+                    kind.plural(),
+                    json!(one.id),
+                    json!(other.id)
+                );
                 Err(Failure::no(cause).next("rename or delete one of them"))
             }
-            (only, _) => Ok(only.cloned()),
+            (only, _) => Ok(only.map(|only| response::read(&only.document)).transpose()?),
         }
     }
 

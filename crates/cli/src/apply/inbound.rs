@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Plan;
-use super::api::Api;
+use super::api::{Api, Listed};
 use super::difference::select;
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
@@ -29,7 +29,8 @@ pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure
         body["keep_previous_secs"] = secs.into();
     }
     let compared: &[&str] = if store_id.is_some() { &["format", "store_id"] } else { &["format"] };
-    let (stored, desired) = (api.find(Kind::InboundSource, &name).await?, select(&body, compared));
+    let stored = api.find::<Listed>(Kind::InboundSource, &name).await?.map(|stored| stored.document);
+    let desired = select(&body, compared);
     let plan =
         Plan { has_secrets: true, ..Plan::new(stored, body, &desired, |stored| select(stored, compared)) };
     plan.checked(api, &["api", "v1", "inbound-sources", &name, "check"]).await

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::api::{Api, text};
+use super::api::{Api, Listed, text};
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
 
@@ -206,7 +206,7 @@ async fn current(api: &Api, kind: Kind, name: &str) -> Result<Option<Value>, Fai
         Kind::Schema | Kind::Contract | Kind::Setting => Ok(Some(Value::Null)),
         Kind::Agent => api.agent(name).await,
         Kind::Workflow | Kind::Action | Kind::Endpoint | Kind::Trigger | Kind::InboundSource => {
-            api.find(kind, name).await
+            Ok(api.find::<Listed>(kind, name).await?.map(|stored| stored.document))
         }
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! A target that is a template is known only at delivery, and is not checked.
 
+use bowline_actions::responses::NamedAction;
 use serde_json::Value;
 
 use super::actions::allows_inline_contract_calls;
-use super::api::{Api, items, text};
+use super::api::{Api, Listed, items, text};
 use super::file::{Kind, Resource};
 use super::inventory::Orphan;
 use crate::terminal::exit::Failure;
@@ -47,9 +48,13 @@ pub(super) async fn check(
             (Kind::Contract, Some(contract), Some(entry)) if !entry.contains("{{") => {
                 super::contracts::check_entry(contract, entry)?;
             }
-            (Kind::Action, Some(action), _) => check_caller(resource, &action.definition)?,
+            (Kind::Action, Some(action), _) => {
+                let callers: Vec<_> = items(&action.definition["callers"]).iter().map(text).collect();
+                check_caller(resource, name, &callers)?;
+            }
             (Kind::Action, None, _) => {
-                check_caller(resource, &api.find(kind, name).await?.unwrap_or_default())?
+                let stored = api.find::<NamedAction>(kind, name).await?;
+                check_caller(resource, name, stored.as_ref().map_or(&[], |stored| &stored.callers))?;
             }
             _ => {}
         }
@@ -73,14 +78,11 @@ fn references(resource: &Resource) -> Vec<(Kind, &Value, &Value)> {
     references
 }
 
-fn check_caller(resource: &Resource, action: &Value) -> Result<(), Failure> {
+fn check_caller(resource: &Resource, action: &str, callers: &[String]) -> Result<(), Failure> {
     let caller = format!("{}:{}", resource.kind.noun(), resource.name);
-    match items(&action["callers"]).iter().any(|listed| *listed == caller) {
+    match callers.contains(&caller) {
         true => Ok(()),
-        false => Err(Failure::usage(format!(
-            "the action {} does not list `{caller}` in its callers",
-            text(&action["name"])
-        ))),
+        false => Err(Failure::usage(format!("the action {action} does not list `{caller}` in its callers"))),
     }
 }
 
@@ -111,7 +113,7 @@ async fn exists(api: &Api, kind: Kind, name: &str) -> Result<bool, Failure> {
                 Err(error) => Err(error.into()),
             }
         }
-        Kind::Workflow | Kind::Action | Kind::Endpoint => Ok(api.find(kind, name).await?.is_some()),
+        Kind::Workflow | Kind::Action | Kind::Endpoint => Ok(api.find::<Listed>(kind, name).await?.is_some()),
         _ => Err(kind.unsupported()),
     }
 }

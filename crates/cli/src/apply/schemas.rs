@@ -14,7 +14,6 @@ use super::Plan;
 use super::api::Api;
 use super::file::Resource;
 use crate::terminal::exit::Failure;
-use crate::terminal::response;
 
 const PATH: &[&str] = &["api", "v1", "schemas"];
 
@@ -30,7 +29,7 @@ struct Definition {
 pub(super) async fn plan(api: &Api, resource: &Resource) -> Result<Plan, Failure> {
     let Definition { event_type, schema, compatibility, description } = resource.parse()?;
     let call = Call::get(PATH).query("tenant_id", api.organization).query("event_type", Some(&event_type));
-    let versions: Vec<SchemaAnswer> = response::read(&Value::Array(api.list(&call, "schemas").await?))?;
+    let versions: Vec<SchemaAnswer> = api.list(&call, "schemas").await?;
     let stored = versions.into_iter().rfind(|version| version.status != "archived");
     let previous =
         stored.as_ref().map(|stored| answers::parse::<Value>(stored.schema_json.get())).transpose()?;

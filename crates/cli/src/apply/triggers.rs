@@ -4,7 +4,7 @@
 //! the revision that was compared, and keeps the ids of unchanged conditions and actions, so their state and pending deliveries
 //! survive.
 
-use bowline_client::Call;
+use bowline_client::{ApiError, Call};
 use bowline_deliveries::mask_secrets;
 use bowline_triggers::responses::{DryRunResult, EndpointView, Trigger, TriggerView};
 use bowline_triggers::{EndpointInput, TriggerInput};
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::Plan;
-use super::api::{Api, items, text};
+use super::api::Api;
 use super::difference::select;
 use super::file::{Kind, Resource};
 use crate::terminal::exit::Failure;
@@ -48,18 +48,19 @@ pub(super) async fn plan_endpoint(api: &Api, resource: &Resource) -> Result<Plan
         cause: failure.cause.replace("actions[0].", "").replace("conditions[0].value", "event_types"),
         ..failure
     })?;
-    let stored = api.find(Kind::Endpoint, &resource.name).await?;
-    input.enabled &= !stays_disabled(resource, stored.as_ref());
+    let stored = api.find::<EndpointView>(Kind::Endpoint, &resource.name).await?;
+    input.enabled &= !stored.as_ref().is_some_and(|stored| stays_disabled(resource, stored.enabled));
     let mut body = select(&json!(input), ENDPOINT_MEMBERS);
     let has_secrets = mask_secrets(&mut input.config);
     let desired = select(&json!(input), ENDPOINT_MEMBERS);
     // Earlier releases reject the member, so it is sent only to set or clear it.
     if input.signed_by.is_none()
-        && stored.as_ref().is_none_or(|stored| stored["signed_by"].is_null())
+        && stored.as_ref().is_none_or(|stored| stored.signed_by.is_none())
         && let Some(members) = body.as_object_mut()
     {
         members.remove("signed_by");
     }
+    let stored = stored.map(|stored| stored.document);
     let plan = Plan {
         has_secrets,
         warnings,
@@ -80,22 +81,24 @@ pub(super) async fn plan_trigger(api: &Api, resource: &Resource) -> Result<Plan,
     {
         has_secrets |= mask_secrets(config);
     }
-    let stored = api.find(Kind::Trigger, &resource.name).await?;
+    let stored = api.find::<TriggerView>(Kind::Trigger, &resource.name).await?;
     if let Some(stored) = &stored {
         // Omitted breaker settings keep their values.
-        let breaker =
-            [stored, &body].into_iter().filter_map(|trigger| trigger["breaker"].as_object().cloned());
+        let breaker = [&stored.document, &body]
+            .into_iter()
+            .filter_map(|trigger| trigger["breaker"].as_object().cloned());
         desired["breaker"] = breaker.flatten().collect();
-        if stays_disabled(resource, Some(stored)) {
+        if stays_disabled(resource, stored.enabled) {
             (body["enabled"], desired["enabled"]) = (false.into(), false.into());
         }
         // The node pairs the other actions, because only it can compare their secrets. IDs from another node are ignored.
         for (action, given) in objects(&mut body, "actions").zip(&input.actions) {
-            if items(&stored["actions"]).iter().any(|known| known["id"] == json!(given.id)) {
+            if stored.actions.iter().any(|known| known.id == given.id) {
                 action.insert("id".to_owned(), json!(given.id));
             }
         }
     }
+    let stored = stored.map(|stored| stored.document);
     checked(
         api,
         Kind::Trigger,
@@ -111,7 +114,8 @@ async fn checked(api: &Api, kind: Kind, mut plan: Plan) -> Result<Plan, Failure>
         resolve_endpoints(api, &mut body).await?;
         plan.quotas = match &plan.stored {
             Some(stored) => {
-                api.check(&["api", "v1", &collection, &text(&stored["id"]), "check"], &body).await?
+                let (id, _) = id_and_revision(kind, stored)?;
+                api.check(&["api", "v1", &collection, &id.to_string(), "check"], &body).await?
             }
             None => api.check(&["api", "v1", &collection, "check"], &body).await?,
         };
@@ -120,18 +124,22 @@ async fn checked(api: &Api, kind: Kind, mut plan: Plan) -> Result<Plan, Failure>
 }
 
 /// Only a file that sets `enabled` changes it.
-fn stays_disabled(resource: &Resource, stored: Option<&Value>) -> bool {
-    resource.definition.get("enabled").is_none() && stored.is_some_and(|stored| stored["enabled"] == false)
+fn stays_disabled(resource: &Resource, is_enabled: bool) -> bool {
+    resource.definition.get("enabled").is_none() && !is_enabled
+}
+
+fn id_and_revision(kind: Kind, stored: &Value) -> Result<(Uuid, u64), ApiError> {
+    match kind == Kind::Trigger {
+        true => response::read(stored).map(|view: TriggerView| (view.id, view.revision)),
+        false => response::read(stored).map(|view: EndpointView| (view.id, view.revision)),
+    }
 }
 
 pub(super) async fn write(api: &Api, kind: Kind, plan: &mut Plan) -> Result<(), Failure> {
     resolve_endpoints(api, &mut plan.body).await?;
     let call = match &plan.stored {
         Some(stored) => {
-            let (id, revision) = match kind == Kind::Trigger {
-                true => response::read(stored).map(|view: TriggerView| (view.id, view.revision))?,
-                false => response::read(stored).map(|view: EndpointView| (view.id, view.revision))?,
-            };
+            let (id, revision) = id_and_revision(kind, stored)?;
             Call::put(&["api", "v1", &kind.plural(), &id.to_string()], &plan.body)?
                 .header("If-Match", format!("\"{revision}\""))
         }
@@ -159,8 +167,7 @@ async fn resolve_endpoints(api: &Api, trigger: &mut Value) -> Result<(), Failure
         match config.remove("endpoint") {
             None => {}
             Some(Value::String(name)) if !config.contains_key("endpoint_id") => {
-                let found = api.find(Kind::Endpoint, &name).await?;
-                let found = found.as_ref().map(response::read::<EndpointView>).transpose()?;
+                let found = api.find::<EndpointView>(Kind::Endpoint, &name).await?;
                 config.insert("endpoint_id".to_owned(), json!(found.map_or(Uuid::nil(), |found| found.id)));
             }
             Some(_) => {

@@ -7,18 +7,26 @@ use std::time::Instant;
 use bowline_approvals::responses::{Published, Verdict};
 use bowline_approvals::{Definition, Outcome, Problem};
 use bowline_client::Call;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Plan;
-use super::api::{Api, next_poll, text};
+use super::api::{Api, Listed, next_poll};
 use super::file::{Kind, Resource};
 use super::inventory::Orphan;
+use super::{ApprovalRule, Plan};
 use crate::terminal::exit::Failure;
 use crate::terminal::response;
 
 /// The members of a published workflow that are not part of its definition.
 const METADATA: [&str; 8] =
     ["id", "version", "status", "hash", "inferredOutcomes", "warnings", "publishedBy", "publishedAt"];
+
+/// The part of a named action that refers to a workflow. Builds without the `triggers` feature lack the full type.
+#[derive(Deserialize)]
+struct Action {
+    name: String,
+    approval: Option<ApprovalRule>,
+}
 
 pub(super) async fn plan(
     api: &Api,
@@ -34,14 +42,14 @@ pub(super) async fn plan(
     }
     // The check warns that the name is taken, which is how a workflow is found here.
     let warnings = verdict.warnings.iter().filter(|warning| warning.path != "name");
-    let stored = api.find(Kind::Workflow, &resource.name).await?;
+    let stored = api.find::<Listed>(Kind::Workflow, &resource.name).await?.map(|stored| stored.document);
     let plan = Plan::new(stored, resource.definition.clone(), &comparable(definition), |stored| {
         let template = template_of(stored);
         serde_json::from_value(template.clone()).map_or(template, comparable)
     });
     if let (Some(problem), Some(stored)) = (&verdict.call_problem, &plan.stored)
         && !plan.differences.is_empty()
-        && let Some(action) = outside_action(api, stored, file, pruned).await?
+        && let Some(action) = outside_action(api, &response::read(stored)?, file, pruned).await?
     {
         return Err(Failure::usage(format!("the action {action} could no longer use it: {problem}")));
     }
@@ -52,11 +60,12 @@ pub(super) async fn plan(
 /// Fails if a named action cannot use the workflow with this name or ID, as the file would leave it.
 #[cfg(feature = "triggers")]
 pub(super) async fn check_callable(api: &Api, workflow: &str, file: &[Resource]) -> Result<(), Failure> {
-    let stored = api.find(Kind::Workflow, workflow).await?;
-    let name = stored.as_ref().and_then(|stored| stored["name"].as_str()).unwrap_or(workflow);
+    let stored = api.find::<Listed>(Kind::Workflow, workflow).await?;
+    let name = stored.as_ref().map_or(workflow, |stored| stored.name.as_str());
     let declared = file.iter().find(|declared| declared.is(Kind::Workflow, name));
-    let template =
-        declared.map(|declared| declared.definition.clone()).or_else(|| stored.as_ref().map(template_of));
+    let template = declared
+        .map(|declared| declared.definition.clone())
+        .or_else(|| stored.as_ref().map(|stored| template_of(&stored.document)));
     let Some(template) = template else { return Ok(()) };
     match validate(api, &template).await?.call_problem {
         Some(problem) => Err(Failure::usage(format!("it cannot use the workflow {name}: {problem}"))),
@@ -77,8 +86,7 @@ pub(super) async fn write(api: &Api, plan: &Plan) -> Result<(), Failure> {
     // The list is a projection. Until it has caught up, another run would publish the workflow again.
     loop {
         api.invalidate(Kind::Workflow);
-        let listed = api.find(Kind::Workflow, &published.id.to_string()).await?;
-        let listed = listed.as_ref().map(response::read::<Published>).transpose()?;
+        let listed = api.find::<Published>(Kind::Workflow, &published.id.to_string()).await?;
         if listed.is_some_and(|listed| listed.version >= published.version) {
             return Ok(());
         }
@@ -98,19 +106,18 @@ async fn validate(api: &Api, template: &Value) -> Result<Verdict, Failure> {
 /// A stored action that uses the workflow, and that the file neither redefines nor prunes.
 async fn outside_action(
     api: &Api,
-    workflow: &Value,
+    workflow: &Listed,
     file: &[Resource],
     pruned: &[&Orphan],
 ) -> Result<Option<String>, Failure> {
-    let actions: Vec<Value> = match api.data(Call::get(&["api", "v1", "actions"])).await {
+    let actions: Vec<Action> = match api.data(Call::get(&["api", "v1", "actions"])).await {
         // The node was built without named actions.
         Err(error) if matches!(error.status(), Some(404 | 501)) => return Ok(None),
         actions => actions?,
     };
-    let is_meant =
-        |name: &str| workflow["id"] == name || Kind::Workflow.is_same_name(&text(&workflow["name"]), name);
-    let users = actions.iter().filter(|action| action["approval"]["workflow"].as_str().is_some_and(is_meant));
-    Ok(users.map(|action| text(&action["name"])).find(|name| {
+    let is_meant = |rule: &ApprovalRule| workflow.is(Kind::Workflow, &rule.workflow);
+    let users = actions.into_iter().filter(|action| action.approval.as_ref().is_some_and(is_meant));
+    Ok(users.map(|action| action.name).find(|name| {
         !file.iter().any(|declared| declared.is(Kind::Action, name))
             && !pruned.iter().any(|orphan| orphan.kind == Kind::Action && orphan.name == *name)
     }))

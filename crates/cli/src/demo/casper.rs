@@ -12,6 +12,7 @@ use bowline_node::Config;
 use bowline_types::StreamId;
 use futures_util::StreamExt as _;
 use reqwest::Url;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -28,6 +29,18 @@ use crate::terminal::{output, progress};
 const PORTS: [u16; 3] = [18_888, 19_999, 7_777];
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
+
+/// The sidecar's `/block` response.
+#[derive(Deserialize)]
+struct Block {
+    hash: String,
+    header: BlockHeader,
+}
+
+#[derive(Deserialize)]
+struct BlockHeader {
+    height: u64,
+}
 
 pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
     let mut stop = Box::pin(stop_signal()?);
@@ -102,7 +115,7 @@ async fn show(
     bar.finish_and_clear();
     let [rest, sse, rpc] = addresses;
     let block = within("the newest block is not served", newest_block(rest, &casper.recording)).await?;
-    let from_line = ask_rpc(rpc, &block["hash"]).await?;
+    let from_line = ask_rpc(rpc, &block.hash).await?;
     let heard = within("the event stream has sent nothing", heard(sse, events.len())).await?;
     if heard != events {
         return Err(Failure::no("the events served differ from those ingested, which is a bug"));
@@ -124,23 +137,23 @@ fn client_of(address: SocketAddr) -> Result<Client, Failure> {
 }
 
 /// The block with the highest recorded height, once the index has it.
-async fn newest_block(rest: SocketAddr, recording: &str) -> Result<Value, Failure> {
+async fn newest_block(rest: SocketAddr, recording: &str) -> Result<Block, Failure> {
     let last = recording.matches("{\"BlockAdded\"").count().saturating_sub(1) as u64;
     let client = client_of(rest)?;
     loop {
-        match client.json::<Value>(&Call::get(&["block"])).await {
-            Ok(block) if block["header"]["height"] == last => return Ok(block),
+        match client.json::<Block>(&Call::get(&["block"])).await {
+            Ok(block) if block.header.height == last => return Ok(block),
             _ => tokio::time::sleep(POLL).await,
         }
     }
 }
 
 /// The same block over JSON-RPC. The node has no binary port, so the answer is the line's.
-async fn ask_rpc(rpc: SocketAddr, hash: &Value) -> Result<bool, Failure> {
+async fn ask_rpc(rpc: SocketAddr, hash: &str) -> Result<bool, Failure> {
     let call =
         json!({ "jsonrpc": "2.0", "id": 1, "method": "chain_get_block", "params": [{ "Hash": hash }] });
     let answer: Value = client_of(rpc)?.json(&Call::post(&["rpc"], &call)?).await?;
-    Ok(answer["result"]["block_with_signatures"]["block"]["Version2"]["hash"] == *hash)
+    Ok(answer["result"]["block_with_signatures"]["block"]["Version2"]["hash"] == hash)
 }
 
 /// The data of so many events of the sidecar's stream, from the first one on.
@@ -162,7 +175,7 @@ async fn heard(sse: SocketAddr, count: usize) -> Result<Vec<String>, Failure> {
 /// Events that the demo has received.
 struct Played {
     stream: StreamId,
-    block: Value,
+    block: Block,
     /// Whether JSON-RPC answered with the same block.
     from_line: bool,
     /// Events that came out as they went in.
@@ -179,7 +192,7 @@ impl Played {
         [rest, sse, rpc]: [SocketAddr; 3],
     ) -> Result<(), Failure> {
         let Self { stream, block, from_line, events, evidence } = self;
-        let (height, hash) = (&block["header"]["height"], block["hash"].as_str().unwrap_or_default());
+        let (height, hash) = (block.header.height, block.hash);
         if !from_line {
             return Err(Failure::no("JSON-RPC and REST returned different blocks, which is a bug"));
         }

@@ -13,7 +13,8 @@ use bowline_indexer::responses::{ChainEvent, ChainState, IndexedChain, IndexerSt
 use bowline_node::Config;
 use bowline_triggers::responses::{Delivery, DeliveryPage, DryRunResult, Explanation, QueueStats, Trigger};
 use bowline_types::{EvmAddress, TenantId};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::dev_node::{DEV_CHAIN, DevNode};
@@ -141,14 +142,14 @@ async fn show(
 
     bar.set_message("waiting for the indexer");
     within("the indexer is not live", until_live(&client)).await?;
-    within("the trigger has not been loaded", until_counted(&client, "loaded", 1)).await?;
+    within("the trigger has not been loaded", until_counted(&client, |metrics| metrics.loaded, 1)).await?;
     bar.set_message("rating two agents");
     let mut given = Vec::new();
     for (index, (agent, score)) in (1_u32..).zip(RATINGS) {
         let mined = chain.rpc.give(chain.registry, agent, index.into(), score).await?;
         given.push((score, mined, Instant::now()));
         // Each alone: the way of an event is shown, not of the first one of a new stream.
-        let matched = until_counted(&client, "events_matched", index);
+        let matched = until_counted(&client, |metrics| metrics.events_matched, index);
         within("an event has not been matched", matched).await?;
     }
     bar.set_message("waiting for the webhook");
@@ -216,11 +217,27 @@ async fn until_live(client: &Client) -> Result<(), Failure> {
     }
 }
 
+#[derive(Deserialize)]
+struct DetailedHealth {
+    /// Null while the store is unavailable.
+    deliveries: Option<TriggerMetrics>,
+}
+
+#[derive(Deserialize)]
+struct TriggerMetrics {
+    loaded: u64,
+    events_matched: u64,
+}
+
 /// Waits until a figure of the node's triggers has come so far.
-async fn until_counted(client: &Client, figure: &str, count: u32) -> Result<(), Failure> {
+async fn until_counted(
+    client: &Client,
+    figure: fn(&TriggerMetrics) -> u64,
+    count: u32,
+) -> Result<(), Failure> {
     loop {
-        let node: Value = client.json(&Call::get(&["health", "detailed"])).await?;
-        if node["deliveries"][figure].as_u64().is_some_and(|counted| counted >= u64::from(count)) {
+        let node: DetailedHealth = client.json(&Call::get(&["health", "detailed"])).await?;
+        if node.deliveries.is_some_and(|metrics| figure(&metrics) >= u64::from(count)) {
             return Ok(());
         }
         tokio::time::sleep(POLL).await;

@@ -254,11 +254,10 @@ async fn submit(
     loop {
         let request: ErasureStatus =
             client.json(&Call::post(&["api", "v1", "erasures"], &body)?.stream(stream)).await?;
-        body["from"] = json!(request.next_from);
+        let next_from = request.next_from;
         requests.push(request);
-        if body["from"].is_null() {
-            return Ok(requests);
-        }
+        let Some(from) = next_from else { return Ok(requests) };
+        body["from"] = json!(from);
     }
 }
 

@@ -58,8 +58,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
                 .query("entity_type", hold.entity_type.as_ref())
                 .query("entity_id", hold.entity_id.as_ref());
             // The hold is in place, so a failure of this read must not fail the command.
-            match context.client()?.json::<serde_json::Value>(&covered).await {
-                Ok(page) if page["events"][0].is_object() => {}
+            match context.client()?.json::<answers::RawPage>(&covered).await {
+                Ok(page) if !page.events.is_empty() => {}
                 Ok(_) => output::talk(
                     "warning: the hold covers no event yet; check the stream and the entity's spelling",
                 ),

@@ -12,6 +12,7 @@ use bowline_client::{Call, Client};
 use bowline_gateway::responses::ProcessStatus;
 use bowline_line::checks::{Figures, NodeFacts};
 use clap::Args;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::terminal::context::{Context, interrupt, until_interrupted};
@@ -40,10 +41,45 @@ pub(crate) struct Options {
 #[derive(Debug)]
 struct Sample {
     at: Instant,
-    status: Verbatim<ProcessStatus>,
+    status: Verbatim<Status>,
     figures: Figures,
     /// None if the key may not see it.
     node: Option<NodeFacts>,
+}
+
+/// `/status`. A subsystem's metrics are absent if it does not run, and null while the store is unavailable.
+#[derive(Debug, Deserialize)]
+struct Status {
+    #[serde(flatten)]
+    process: ProcessStatus,
+    chains: Option<Vec<ChainMetrics>>,
+    deliveries: Option<DeliveryMetrics>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ChainMetrics {
+    name: String,
+    state: String,
+    block: Option<u64>,
+    lag_blocks: Option<u64>,
+    stopped: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct DeliveryMetrics {
+    waiting: u64,
+    running: u64,
+    dead: u64,
+    breakers_open: u64,
+}
+
+/// The `anchors` member of `/health/detailed`.
+#[derive(Deserialize)]
+struct AnchorMetrics {
+    configured: bool,
+    pending: u64,
+    under_way: u64,
+    trouble: Option<String>,
 }
 
 impl Sample {
@@ -52,7 +88,7 @@ impl Sample {
         let calls = ["status", "health/figures", "health/detailed"]
             .map(|path| Call::get(&path.split('/').collect::<Vec<_>>()));
         let (status, figures, node) = tokio::join!(
-            client.json::<Verbatim<ProcessStatus>>(&calls[0]),
+            client.json::<Verbatim<Status>>(&calls[0]),
             client.json::<Figures>(&calls[1]),
             client.json::<NodeFacts>(&calls[2])
         );

@@ -7,6 +7,8 @@
 //! can add them. Verifiers must therefore parse proofs directly, never through this module.
 #![cfg_attr(not(feature = "demo"), allow(dead_code, reason = "each feature uses a part of it"))]
 
+mod unknown_members;
+
 use std::borrow::Cow;
 use std::ops::Deref;
 
@@ -15,10 +17,6 @@ use bowline_types::LiteralValue;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
-use serde_path_to_error::Segment;
-
-/// The start of serde's message for a member that `deny_unknown_fields` rejects.
-const UNKNOWN_MEMBER: &str = "unknown field `";
 
 /// The members that the envelopes of all listeners share. `C` is the type of a list's cursor.
 #[derive(Debug, Deserialize)]
@@ -58,12 +56,10 @@ impl<T> Serialize for Verbatim<T> {
 
 /// Parses a whole response.
 pub(crate) fn parse<T: DeserializeOwned + 'static>(text: &str) -> Result<T, ApiError> {
-    match answers::parse(text) {
-        Err(ApiError::Unexpected { problem }) if problem.starts_with(UNKNOWN_MEMBER) => {
-            read(&answers::parse::<Value>(text)?)
-        }
-        parsed => parsed,
-    }
+    answers::parse(text).or_else(|error| match answers::parse::<Value>(text) {
+        Ok(document) if unknown_members::first::<T>(&document).is_some() => read(&document),
+        _ => Err(error),
+    })
 }
 
 /// Parses the `data` member of a response.
@@ -80,66 +76,13 @@ pub(crate) fn read<T: DeserializeOwned>(document: &Value) -> Result<T, ApiError>
 fn tolerant<T: DeserializeOwned>(document: &Value) -> serde_json::Result<T> {
     let mut document = Cow::Borrowed(document);
     loop {
-        let error = match serde_path_to_error::deserialize(&*document) {
+        match T::deserialize(&*document) {
             Ok(typed) => return Ok(typed),
-            Err(error) => error,
-        };
-        let error_of =
-            |probe: &Value| Some(serde_path_to_error::deserialize::<_, T>(probe).err()?.into_inner());
-        if remove_unknown(document.to_mut(), &error, error_of).is_none() {
-            return Err(error.into_inner());
+            Err(error) => {
+                unknown_members::remove_first(document.to_mut(), unknown_members::first::<T>).ok_or(error)?
+            }
         }
     }
-}
-
-/// Removes the member that `error` rejects; `None` if it is another kind of error.
-///
-/// The error's path ends at a flattened struct, below which the same name may also be valid. Each candidate is therefore
-/// renamed in turn: it is the rejected member if the same error then reports the new name.
-fn remove_unknown(
-    document: &mut Value,
-    error: &serde_path_to_error::Error<serde_json::Error>,
-    error_of: fn(&Value) -> Option<serde_json::Error>,
-) -> Option<()> {
-    let message = error.inner().to_string();
-    let (name, expected) = message.strip_prefix(UNKNOWN_MEMBER)?.split_once('`')?;
-    let marker = format!("{name}\0");
-    let marked_message = format!("{UNKNOWN_MEMBER}{marker}`{expected}");
-    let step = |key: &str| format!("/{}", key.replace('~', "~0").replace('/', "~1"));
-    let scope = error.path().iter().map_while(|segment| match segment {
-        Segment::Seq { index } => Some(format!("/{index}")),
-        Segment::Map { key } if key != name => Some(step(key)),
-        _ => None,
-    });
-    let mut pointers = vec![scope.collect::<String>()];
-    while let Some(pointer) = pointers.pop() {
-        match document.pointer_mut(&pointer)? {
-            Value::Array(items) => {
-                pointers.extend((0..items.len()).rev().map(|index| format!("{pointer}/{index}")))
-            }
-            Value::Object(members) => {
-                pointers.extend(members.keys().rev().map(|key| format!("{pointer}{}", step(key))));
-                if !members.contains_key(name) {
-                    continue;
-                }
-                rename(members, name, &marker);
-                let is_rejected = error_of(document).is_some_and(|error| error.to_string() == marked_message);
-                let members = document.pointer_mut(&pointer)?.as_object_mut()?;
-                if is_rejected {
-                    return members.remove(&marker).map(drop);
-                }
-                rename(members, &marker, name);
-            }
-            _ => {}
-        }
-    }
-    None
-}
-
-/// Keeps the member's position, because only the first unknown member is reported.
-fn rename(members: &mut serde_json::Map<String, Value>, from: &str, to: &str) {
-    let renamed = |(key, value): (String, Value)| (if key == from { to.to_owned() } else { key }, value);
-    *members = std::mem::take(members).into_iter().map(renamed).collect();
 }
 
 /// A value as the API spells it, with strings unquoted and null empty.

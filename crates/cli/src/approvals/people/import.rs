@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use bowline_approvals::Problem;
 use bowline_approvals::responses::PeopleImport;
 use bowline_client::{ApiError, Call};
 use clap::Args;
@@ -13,7 +14,7 @@ use serde_json::json;
 use crate::approvals::{API, Listener, data_of};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
-use crate::terminal::output;
+use crate::terminal::{output, response};
 
 #[derive(Debug, Args)]
 #[command(
@@ -92,8 +93,7 @@ pub(super) async fn warn_without_sender(context: &Context, listener: &Listener) 
 /// The error names only the first invalid cell.
 fn list_problems(error: &ApiError) {
     let ApiError::Refused { details: Some(details), .. } = error else { return };
-    for problem in details.as_array().into_iter().flatten().skip(1) {
-        let [path, message] = ["path", "message"].map(|name| problem[name].as_str().unwrap_or_default());
+    for Problem { path, message } in response::read::<Vec<Problem>>(details).into_iter().flatten().skip(1) {
         output::talk(&output::shown(&format!("{path}: {message}"), usize::MAX));
     }
 }

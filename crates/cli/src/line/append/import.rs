@@ -22,7 +22,7 @@ use super::sender::{Origin, RejectedLine, Sender};
 use super::{BATCH_EVENTS_MAX, send};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
-use crate::terminal::{output, progress};
+use crate::terminal::{output, progress, response};
 use crate::verify::export;
 
 /// `bowline import`.
@@ -108,6 +108,11 @@ fn newest_creation(path: &Path) -> std::io::Result<Option<Timestamp>> {
     Ok(newest)
 }
 
+#[derive(Deserialize)]
+struct AnnouncedImport {
+    cancels_actions: bool,
+}
+
 /// Tells the node that the events are history.
 async fn announce(client: &Client, stream: StreamId, newest: Timestamp) -> Result<(), Failure> {
     let body = serde_json::json!({ "store_id": stream.store_id, "created_until": newest });
@@ -115,7 +120,7 @@ async fn announce(client: &Client, stream: StreamId, newest: Timestamp) -> Resul
         .header("X-Organization-ID", stream.tenant_id.to_string());
     match client.text(&call).await {
         Ok(text) => {
-            if bowline_types::json_value(&text).is_ok_and(|body| body["data"]["cancels_actions"] == true) {
+            if response::data(&text).is_ok_and(|import: AnnouncedImport| import.cancels_actions) {
                 output::talk(
                     "native actions will not run for these events; see `bowline deliveries list --state cancelled`",
                 );

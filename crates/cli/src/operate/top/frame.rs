@@ -4,11 +4,11 @@
 
 use bowline_line::checks::{Figures, NodeFacts, StreamsFacts};
 use bowline_runtime::{BreakerState, Distribution};
-use serde_json::Value;
 
-use super::Sample;
+use super::{AnchorMetrics, ChainMetrics, DeliveryMetrics, Sample};
 use crate::terminal::columns::cut;
 use crate::terminal::output::{LINE_CHARS_MAX, counted, shown};
+use crate::terminal::response::{self, or_dash};
 
 /// Lines of the smallest terminal, less the one that the cursor stands on.
 const LINES_MAX: usize = 23;
@@ -36,8 +36,9 @@ pub(super) fn frame(server: &str, earlier: &Sample, now: &Sample) -> Vec<String>
 
 fn title(server: &str, now: &Sample) -> String {
     let state = now.node.as_ref().map_or("", |node| node.status.as_str());
-    let up = duration(now.status.uptime_secs);
-    format!("bowline {} on {server} ({}), up {up}  {state}", now.status.version, now.status.engine)
+    let process = &now.status.process;
+    let up = duration(process.uptime_secs);
+    format!("bowline {} on {server} ({}), up {up}  {state}", process.version, process.engine)
 }
 
 fn figures(figures: &Figures, secs: f64) -> [String; 2] {
@@ -109,30 +110,23 @@ fn stream_lines(streams: &StreamsFacts, before: Option<&StreamsFacts>, secs: f64
 
 /// Chains, deliveries and anchors, as far as this node has them.
 fn part_lines(now: &Sample) -> Vec<String> {
-    let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |number| number.to_string());
     let mut lines = vec![String::new()];
-    for chain in now.status.document["chains"].as_array().into_iter().flatten().take(CHAINS_MAX) {
-        let text = |name: &str| chain[name].as_str().unwrap_or_default();
-        let (block, lag) = (number(&chain["block"]), number(&chain["lag_blocks"]));
-        lines.push(format!(
-            "chain       {} {}, block {block}, {lag} behind {}",
-            text("name"),
-            text("state"),
-            text("stopped")
-        ));
+    for chain in now.status.chains.iter().flatten().take(CHAINS_MAX) {
+        let ChainMetrics { name, state, block, lag_blocks, stopped } = chain;
+        let (block, lag, stopped) =
+            (or_dash(block), or_dash(lag_blocks), stopped.as_deref().unwrap_or_default());
+        lines.push(format!("chain       {name} {state}, block {block}, {lag} behind {stopped}"));
     }
-    let jobs = &now.status.document["deliveries"];
-    if jobs.is_object() {
-        let [waiting, running, dead, open] =
-            ["waiting", "running", "dead", "breakers_open"].map(|name| number(&jobs[name]));
+    if let Some(DeliveryMetrics { waiting, running, dead, breakers_open: open }) = &now.status.deliveries {
         lines.push(format!(
             "deliveries  {waiting} waiting, {running} in flight, {dead} dead; breakers not closed: {open}"
         ));
     }
     let anchors = now.node.as_ref().and_then(|node| node.parts.get("anchors"));
-    if let Some(anchors) = anchors.filter(|anchors| anchors["configured"] == true) {
-        let trouble = anchors["trouble"].as_str().unwrap_or_default();
-        let [pending, under_way] = ["pending", "under_way"].map(|name| number(&anchors[name]));
+    if let Some(Ok(AnchorMetrics { configured: true, pending, under_way, trouble })) =
+        anchors.map(response::read)
+    {
+        let trouble = trouble.unwrap_or_default();
         lines.push(format!("anchors     {pending} pending, {under_way} in flight {trouble}"));
     }
     lines
