@@ -61,7 +61,7 @@ pub use objection::Objection;
 pub use openid::OpenIdConfig;
 pub use part::{ApprovalsPart, Surroundings};
 pub use passkey::{Assertion, Credential};
-pub use people::{NewPerson, PersonChange, normalized};
+pub use people::{AffiliationChange, NewPerson, PersonChange, normalized};
 pub use personnel::{Deed, PersonRecord};
 pub use projection::{Approvals, FOLLOWER};
 pub use record::{Absent, Action, Actor, Affiliation, Method, Publication, Record, ReviewedState, Roles};

@@ -206,10 +206,13 @@ pub struct PersonChange {
 
 /// A change of manager, department and address: `None` keeps a value, and `Some(None)` clears it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AffiliationChange {
-    pub(crate) manager_id: Option<Option<AgentId>>,
-    pub(crate) department: Option<Option<String>>,
-    pub(crate) email: Option<Option<String>>,
+pub struct AffiliationChange {
+    /// The manager.
+    pub manager_id: Option<Option<AgentId>>,
+    /// The department.
+    pub department: Option<Option<String>>,
+    /// The email address.
+    pub email: Option<Option<String>>,
 }
 
 /// Deserializes a member for which `null` differs from absence.

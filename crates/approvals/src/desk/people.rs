@@ -189,24 +189,11 @@ impl Desk {
         self.change_affiliated_person(by, id, new, AffiliationChange::default(), None).await
     }
 
-    /// Replaces a person's manager and department.
+    /// Like [`Self::change_person`], and also changes the manager, department and address.
     ///
     /// # Errors
-    /// The caller is not an administrator, the person does not exist, a value is invalid, or the store failed.
-    pub async fn set_affiliation(
-        &self,
-        by: &Caller,
-        id: AgentId,
-        manager: Option<AgentId>,
-        department: Option<String>,
-    ) -> Result<(), Refusal> {
-        by.require_admin()?;
-        let affiliation =
-            AffiliationChange { manager_id: Some(manager), department: Some(department), email: None };
-        self.change_affiliated_person(by, id, PersonChange::default(), affiliation, None).await
-    }
-
-    pub(crate) async fn change_affiliated_person(
+    /// The person does not exist or is no longer at `version`, a value is invalid, or the store failed.
+    pub async fn change_affiliated_person(
         &self,
         by: &Caller,
         id: AgentId,

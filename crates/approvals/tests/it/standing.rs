@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bowline_approvals::{Action, Caller, Named, NewInstance, PersonChange};
+use bowline_approvals::{Action, AffiliationChange, Caller, Named, NewInstance, PersonChange};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
 use bowline_types::AgentId;
@@ -107,6 +107,13 @@ impl Rig {
         self.desk.change_person(&self.operator(), id, change).await.unwrap();
     }
 
+    async fn affiliate(&self, id: AgentId, manager: Option<AgentId>, department: Option<String>) {
+        let change =
+            AffiliationChange { manager_id: Some(manager), department: Some(department), email: None };
+        let admin = self.operator();
+        self.desk.change_affiliated_person(&admin, id, PersonChange::default(), change, None).await.unwrap();
+    }
+
     async fn put(&self, id: Option<Uuid>, template: Value) -> Uuid {
         self.desk.publish(&self.operator(), id, definition(template)).await.unwrap().id
     }
@@ -140,7 +147,7 @@ pub(crate) async fn the_service_agrees_with_a_model_of_a_changing_organization(d
     // A workflow can be published only while someone can submit to it.
     rig.person("colleague", &["REQUESTER"]).await;
     for manager in [1, 2] {
-        rig.desk.set_affiliation(&admin, people[0].0, Some(people[manager].0), None).await.unwrap();
+        rig.affiliate(people[0].0, Some(people[manager].0), None).await;
         reporting_to.push(rig.sign_in("0").await);
     }
     let workflow = rig.put(None, template(2)).await;
@@ -163,10 +170,7 @@ pub(crate) async fn the_service_agrees_with_a_model_of_a_changing_organization(d
             }
             (3, _) if model.deactivated != Some(3 - model.manager) => {
                 model.manager = 3 - model.manager;
-                rig.desk
-                    .set_affiliation(&admin, people[0].0, Some(people[model.manager].0), None)
-                    .await
-                    .unwrap();
+                rig.affiliate(people[0].0, Some(people[model.manager].0), None).await;
             }
             (4..6, _) => {
                 let person = model.deactivated.unwrap_or(anyone % 3);
@@ -251,9 +255,8 @@ pub(crate) async fn a_deadline_does_not_approve_for_a_deactivated_requester(data
 pub(crate) async fn a_request_follows_its_requester_to_another_department(database: Arc<TestDatabase>) {
     let rig = Rig::new(&database).await;
     let [ann_id, bob_id, cat_id] = rig.team().await.map(|(id, _)| id);
-    let admin = rig.operator();
     for (id, department) in [(ann_id, "Sales"), (bob_id, "Sales"), (cat_id, "Legal")] {
-        rig.desk.set_affiliation(&admin, id, None, Some(department.to_owned())).await.unwrap();
+        rig.affiliate(id, None, Some(department.to_owned())).await;
     }
     let (ann, bob, cat) = (rig.sign_in("ann").await, rig.sign_in("bob").await, rig.sign_in("cat").await);
     let mut template = purchase();
@@ -264,7 +267,7 @@ pub(crate) async fn a_request_follows_its_requester_to_another_department(databa
     rig.decide(&ann, id, PENDING).await.unwrap();
     assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap().proof_format(), 2);
     assert_eq!(rig.inbox_size(&cat).await, 0);
-    rig.desk.set_affiliation(&admin, ann_id, None, Some("Legal".to_owned())).await.unwrap();
+    rig.affiliate(ann_id, None, Some("Legal".to_owned())).await;
     assert_eq!((rig.inbox_size(&bob).await, rig.inbox_size(&cat).await), (0, 1));
     let after = rig.decide(&cat, id, APPROVED).await.unwrap();
     assert_eq!((after.state, after.votes.len(), after.proof_format()), (PENDING, 1, 3));
