@@ -8,6 +8,7 @@ mod writer;
 
 pub use writer::{List, Object};
 
+use core::fmt::Write as _;
 use core::str::from_utf8_unchecked;
 
 use crate::buffer::{Buffer, Text};
@@ -309,5 +310,65 @@ fn unescape_unit(escape: &str) -> (char, usize) {
             (char::from_u32(code).unwrap_or(REPLACEMENT), 11)
         }
         _ => (char::from_u32(first).unwrap_or(REPLACEMENT), 5),
+    }
+}
+
+impl Object {
+    /// An object that takes so many bytes without growing.
+    pub(crate) fn with_room(room: usize) -> Self {
+        Self(Buffer::with_room(room))
+    }
+
+    /// Adds a field whose name needs no escape; it stands in quotes and before its colon.
+    #[inline(always)]
+    pub(crate) fn known_field(&mut self, name: &[u8], value: &dyn ToJson) {
+        writer::begin(&mut self.0, b"{");
+        self.0.push(name);
+        value.write_json(&mut self.0);
+    }
+
+    /// The whole text.
+    pub(crate) fn close(mut self) -> Buffer {
+        if self.0.as_bytes().is_empty() {
+            self.0.push(b"{");
+        }
+        self.0.push(b"}");
+        self.0
+    }
+}
+
+/// As it came.
+impl ToJson for Json<'_> {
+    fn write_json(&self, out: &mut Buffer) {
+        out.push(self.as_str().as_bytes());
+    }
+}
+
+impl ToJson for i32 {
+    fn write_json(&self, out: &mut Buffer) {
+        let _ = write!(out, "{}", self);
+    }
+}
+
+impl ToJson for str {
+    fn write_json(&self, out: &mut Buffer) {
+        out.push(b"\"");
+        let mut rest = self.as_bytes();
+        while let (plain, [byte, further @ ..]) = rest.split_at(plain_bytes(rest)) {
+            out.push(plain);
+            let _ = match byte {
+                b'"' | b'\\' => write!(out, "\\{}", char::from(*byte)),
+                _ => write!(out, "\\u{:04x}", byte),
+            };
+            rest = further;
+        }
+        out.push(rest);
+        out.push(b"\"");
+    }
+}
+
+impl ToJson for Text {
+    fn write_json(&self, out: &mut Buffer) {
+        (**self).write_json(out);
     }
 }

@@ -13,7 +13,7 @@ mod reader;
 mod serde_support;
 mod writer;
 
-use core::fmt;
+use core::fmt::{self, Write as _};
 use core::marker::PhantomData;
 
 use crate::memory::Buffer;
@@ -286,5 +286,39 @@ impl<T: FromJson + ToJson> ToJson for Items<T> {
         let mut list = List::new();
         self.iter().for_each(|item| list.push(&item));
         list.write_json(out);
+    }
+}
+
+/// A text, since many readers lose digits of large numbers.
+impl ToJson for u128 {
+    fn write_json(&self, out: &mut Buffer) {
+        let _ = write!(out, "\"{}\"", self);
+    }
+}
+
+impl ToJson for str {
+    fn write_json(&self, out: &mut Buffer) {
+        out.push(b"\"");
+        let mut rest = self.as_bytes();
+        while let Some(plain) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f)) {
+            out.push(&rest[..plain]);
+            let _ = match rest[plain] {
+                byte @ (b'"' | b'\\') => write!(out, "\\{}", char::from(byte)),
+                byte => write!(out, "\\u{:04x}", byte),
+            };
+            rest = &rest[plain + 1..];
+        }
+        out.push(rest);
+        out.push(b"\"");
+    }
+}
+
+impl<const N: usize> ToJson for [u8; N] {
+    fn write_json(&self, out: &mut Buffer) {
+        out.push(b"\"");
+        for byte in self {
+            let _ = write!(out, "{:02x}", byte);
+        }
+        out.push(b"\"");
     }
 }

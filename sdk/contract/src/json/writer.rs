@@ -1,15 +1,16 @@
 //! Writes JSON texts without spaces: values, objects field by field, lists item by item.
 //!
-//! It refuses nothing, since every value of these types has a text.
+//! It refuses nothing, since every value of these types has a text. The contract and agent SDKs share this file through a symbolic
+//! link; types that only one of them has, or that they write differently, are in each SDK's `json.rs`.
 
 use core::fmt::Write as _;
 
 use super::ToJson;
-use crate::memory::Buffer;
+use crate::Buffer;
 
 /// An object. [`object!`](crate::object!) is the shorter way.
 #[derive(Default)]
-pub struct Object(Buffer);
+pub struct Object(pub(super) Buffer);
 
 impl Object {
     /// An object without fields.
@@ -56,7 +57,7 @@ impl ToJson for List {
 }
 
 /// Before the first part comes the bracket, before every other one a comma.
-fn begin(parts: &mut Buffer, open: &[u8]) {
+pub(super) fn begin(parts: &mut Buffer, open: &[u8]) {
     parts.push(if parts.as_bytes().is_empty() { open } else { b"," });
 }
 
@@ -118,37 +119,3 @@ macro_rules! numbers {
 }
 
 numbers!(u8, u32, u64, i64);
-
-/// A text, since many readers lose digits of large numbers.
-impl ToJson for u128 {
-    fn write_json(&self, out: &mut Buffer) {
-        let _ = write!(out, "\"{}\"", self);
-    }
-}
-
-impl ToJson for str {
-    fn write_json(&self, out: &mut Buffer) {
-        out.push(b"\"");
-        let mut rest = self.as_bytes();
-        while let Some(plain) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f)) {
-            out.push(&rest[..plain]);
-            let _ = match rest[plain] {
-                byte @ (b'"' | b'\\') => write!(out, "\\{}", char::from(byte)),
-                byte => write!(out, "\\u{:04x}", byte),
-            };
-            rest = &rest[plain + 1..];
-        }
-        out.push(rest);
-        out.push(b"\"");
-    }
-}
-
-impl<const N: usize> ToJson for [u8; N] {
-    fn write_json(&self, out: &mut Buffer) {
-        out.push(b"\"");
-        for byte in self {
-            let _ = write!(out, "{:02x}", byte);
-        }
-        out.push(b"\"");
-    }
-}
