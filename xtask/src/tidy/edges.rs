@@ -184,6 +184,7 @@ const LAYERS: &[Row] = &[
         layer: 3,
         may_use: &[
             TYPES,
+            FILES,
             RECORDS,
             WIRE,
             VES,

@@ -10,15 +10,13 @@ mod values;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use bowline_files::{dotted_keys, suggest_key};
 use bowline_types::Secret;
 use serde_json::Value;
 
 use self::keys::{Draft, KEYS, Key};
 pub use self::trust::sequencers_of;
 use crate::config::{Config, ReservedNamespace};
-
-/// The least similarity of a key that is suggested: 0 has no letter in common, 1 is the same.
-const NEAR_MIN: f64 = 0.7;
 
 /// The networks that can be named, each with an endpoint of the outside ledger.
 const NETWORKS: [(&str, &str); 4] = [
@@ -79,9 +77,8 @@ impl Original {
     }
 
     fn read_as(tables: &Value, network: Option<&str>, is_local_follower: bool) -> Result<Self, Vec<String>> {
-        let mut leaves = Vec::new();
-        flatten(tables, "", &mut leaves);
-        let (overrides, common) = leaves.into_iter().partition(|(name, _)| name.starts_with(LOCAL_FOLLOWER));
+        let (overrides, common) =
+            dotted_keys(tables).into_iter().partition(|(name, _)| name.starts_with(LOCAL_FOLLOWER));
         let (mut draft, mut unused) = (begin(), begin());
         let mut problems = apply(&mut draft, common);
         problems.extend(apply(if is_local_follower { &mut draft } else { &mut unused }, overrides));
@@ -169,7 +166,8 @@ fn apply(draft: &mut Draft, leaves: Vec<(String, &Value)>) -> Vec<String> {
     for (name, value) in leaves {
         let setting = name.strip_prefix(LOCAL_FOLLOWER).unwrap_or(&name);
         let Some(index) = KEYS.iter().position(|key| key.has(setting)) else {
-            problems.push(unknown(&name));
+            let near = suggest_key(&name, KEYS.iter().flat_map(|key| key.names).copied(), normal);
+            problems.push(format!("unknown setting `{name}`{near}"));
             continue;
         };
         match given.iter().find(|(known, _)| *known == index) {
@@ -212,21 +210,6 @@ fn complete(draft: &mut Draft, network: &str, endpoint: &str) {
         draft.block_gas_max.unwrap_or(config.block_gas_max.max(config.execution.gas_limit));
 }
 
-/// Every value with its whole name, with dots. Only tables have names within.
-fn flatten<'v>(value: &'v Value, path: &str, leaves: &mut Vec<(String, &'v Value)>) {
-    match value {
-        Value::Object(table) => {
-            for (name, value) in table {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                flatten(value, &path, leaves);
-            }
-        }
-        // `key:` without a value sets nothing.
-        Value::Null => {}
-        value => leaves.push((path.to_owned(), value)),
-    }
-}
-
 /// A name in lower case, without underscores and hyphens.
 fn normal(name: &str) -> String {
     name.chars()
@@ -240,15 +223,6 @@ impl Key {
         let name = normal(name);
         self.names.iter().any(|known| normal(known) == name)
     }
-}
-
-/// The refusal of a key, with the nearest one that is known.
-fn unknown(name: &str) -> String {
-    let all = KEYS.iter().flat_map(|key| key.names);
-    let scored = all.map(|known| (strsim::jaro_winkler(&normal(name), &normal(known)), known));
-    let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
-    let near = near.map(|(_, near)| format!(": did you mean `{near}`?")).unwrap_or_default();
-    format!("unknown setting `{name}`{near}")
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::path::Path;
 use bowline_chain::{Account, Mode, Original, sequencers_of};
 
 use super::environment::Process;
-use super::load::{Source, expand_within, parse};
+use super::load::{Source, parse_expanded};
 use super::{Config, ConfigError};
 
 /// The file in the data folder that keeps the keys of the sequencers, one a line, so that nobody else is believed later.
@@ -55,15 +55,9 @@ impl Config {
         file: &Path,
         flags: &AccumenOverrides,
     ) -> Result<(Self, AccumenRemarks), ConfigError> {
-        let mut tables = parse(file)?;
-        expand_within(&mut tables, "", &Process)?;
+        let tables = parse_expanded(file, &Process)?;
         let network = flags.network.clone().or_else(|| Process.get(NETWORK));
-        let invalid = |problems: Vec<String>| {
-            let named = problems
-                .into_iter()
-                .map(|problem| super::load::locate(Some(file), format!("{}: {problem}", file.display())));
-            ConfigError::Problems(named.collect())
-        };
+        let invalid = |problems| ConfigError::in_file(Some(file), problems);
         let mut original = Original::read(&tables, network.as_deref()).map_err(invalid)?;
         // A follower that is given no node to follow runs next to the sequencer of the same file.
         if flags.role == Some(Mode::Follower)

@@ -9,17 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use bowline_files::{dotted_keys, suggest_key};
 use bowline_gateway::listen_address;
 use bowline_types::json_value;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use self::keys::{Draft, IGNORED, KEYS, REFUSED};
 use super::environment::Process;
-use super::load::{Source, expand_within, parse};
+use super::load::{Source, expand_within, parse, parse_expanded};
 use super::{Config, ConfigError, Roles};
-
-/// The least similarity of a key that is suggested: 0 means no letter in common, 1 means equal.
-const NEAR_MIN: f64 = 0.7;
 
 /// The port of metrics by convention.
 const METRICS_PORT: u16 = 9090;
@@ -81,22 +79,21 @@ impl Config {
         file: Option<&Path>,
         flags: &CaxtonOverrides,
     ) -> Result<(Self, Vec<String>), ConfigError> {
-        let mut tables = file.map(parse).transpose()?.unwrap_or_else(|| Value::Object(Map::new()));
-        expand_within(&mut tables, "", &Process)?;
-        let mut leaves = BTreeMap::new();
-        flatten(&tables, "", &mut leaves);
+        let tables = file.map(|file| parse_expanded(file, &Process)).transpose()?.unwrap_or_default();
+        // An empty list sets nothing.
+        let set = dotted_keys(&tables)
+            .into_iter()
+            .filter(|(_, value)| !value.as_array().is_some_and(Vec::is_empty));
+        let mut leaves: BTreeMap<_, _> = set.map(|(name, value)| (name, value.clone())).collect();
         leaves.extend(flags.settings.iter().map(|(name, text)| (name.clone(), value_of(text))));
 
         let mut draft = Draft::of(Self::load(None)?);
         draft.config.agents.enabled = true;
         draft.config.agents.metrics_address = Some(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), METRICS_PORT));
-        let place = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
         let problems: Vec<String> =
             leaves.iter().filter_map(|(name, value)| take(&mut draft, name, value)).collect();
         if !problems.is_empty() {
-            let named =
-                problems.into_iter().map(|problem| super::load::locate(file, format!("{place}{problem}")));
-            return Err(ConfigError::Problems(named.collect()));
+            return Err(ConfigError::in_file(file, problems));
         }
         for (variable, setting) in OF_CLUSTERS {
             let Some(text) = Process.get(variable).filter(|text| !text.is_empty()) else { continue };
@@ -213,32 +210,13 @@ fn take(draft: &mut Draft, name: &str, value: &Value) -> Option<String> {
     if let Some((_, why)) = refused {
         return Some(format!("`{name}` is not supported by this build: {why}"));
     }
-    let scored = KEYS.iter().map(|key| (strsim::jaro_winkler(name, key.name), key.name));
-    let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
-    let near = near.map(|(_, near)| format!(": did you mean `{near}`?")).unwrap_or_default();
+    let near = suggest_key(name, KEYS.iter().map(|key| key.name), str::to_owned);
     Some(format!("there is no setting `{name}`{near}"))
 }
 
 /// Whether a section's name ends here, so that it is not just the beginning of a longer one.
 fn is_end(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with('.')
-}
-
-/// Every value that sets something, with its whole name. A list is one value.
-fn flatten(tables: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
-    match tables {
-        Value::Object(table) => {
-            for (name, value) in table {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                flatten(value, &path, leaves);
-            }
-        }
-        Value::Null => {}
-        Value::Array(entries) if entries.is_empty() => {}
-        value => {
-            leaves.insert(path.to_owned(), value.clone());
-        }
-    }
 }
 
 /// Every value with its whole name, also those that set nothing.

@@ -75,6 +75,14 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
+    /// The problems of a legacy settings file, each with the file's name and the line of its setting.
+    pub(super) fn in_file(file: Option<&Path>, problems: Vec<String>) -> Self {
+        let place = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+        Self::Problems(
+            problems.into_iter().map(|problem| locate(file, format!("{place}{problem}"))).collect(),
+        )
+    }
+
     /// The message, with the line of each invalid setting that is in `file`.
     pub fn located(&self, file: Option<&Path>) -> String {
         match self {
@@ -89,7 +97,7 @@ impl ConfigError {
 }
 
 /// Adds the line of the setting that a message names. A pipe cannot be read again.
-pub(super) fn locate(file: Option<&Path>, message: String) -> String {
+fn locate(file: Option<&Path>, message: String) -> String {
     match file.filter(|file| file.is_file()).map(Document::read) {
         Some(Ok(document)) => document.locate(&message),
         _ => message,
@@ -230,6 +238,13 @@ pub(super) fn parse(path: &Path) -> Result<Value, ConfigError> {
         Value::Null => Ok(Value::Object(Map::new())),
         _ => Err(syntax("the file is not a table of settings".to_owned())),
     }
+}
+
+/// The tables of a legacy settings file, with variables expanded.
+pub(super) fn parse_expanded(path: &Path, source: &dyn Source) -> Result<Value, ConfigError> {
+    let mut tables = parse(path)?;
+    expand_within(&mut tables, "", source)?;
+    Ok(tables)
 }
 
 /// The settings of a tree. A value that does not fit is taken out, and named among the faults.

@@ -10,7 +10,7 @@ use bowline_casper::{Original, Postgres};
 use bowline_types::Secret;
 
 use super::environment::Process;
-use super::load::{Source, expand_within, parse};
+use super::load::{Source, parse_expanded};
 use super::{Config, ConfigError, Roles};
 use crate::process::ProcessMetrics;
 
@@ -26,8 +26,7 @@ impl Config {
     /// # Errors
     /// See [`ConfigError`].
     pub fn load_sidecar(file: &Path) -> Result<(Self, Vec<String>), ConfigError> {
-        let mut tables = parse(file)?;
-        expand_within(&mut tables, "", &Process)?;
+        let tables = parse_expanded(file, &Process)?;
         let original = Original::read(tables).map_err(|error| ConfigError::Value {
             path: error.path().to_string(),
             from: format!(" (from {})", file.display()),
