@@ -274,7 +274,9 @@ impl Part for ApprovalsPart {
         let own_limits = Limits { bytes_under_way_max: limits.bytes_under_way_max / 4, ..limits.clone() };
         let access = Access::new(&access, own_limits, Arc::clone(&line.store), Arc::clone(&line.clock));
         let listener = match self.config.address {
-            Some(address) => Some(Listener::bind(address, &self.config.tls, limits).await?),
+            Some(address) => {
+                Some(Listener::bind(address, &self.config.tls, limits, line.store.background()).await?)
+            }
             None => None,
         };
         let settings = &self.config.casper;

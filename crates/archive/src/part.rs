@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
-use bowline_runtime::{Checked, background};
+use bowline_runtime::Checked;
 
 use crate::health::CHECKS;
 use crate::routes::routes;
@@ -87,9 +87,10 @@ impl Part for ArchivePart {
                     return;
                 }
                 let shutdown = tasks.followers.shutdown().clone();
+                let background = archiver.line.store.background().clone();
                 tasks.followers.spawn(NAME, async move {
                     tokio::select! {
-                        () = background::movable(async move { Box::pin(archiver.run()).await }) => {}
+                        () = background.movable(async move { Box::pin(archiver.run()).await }) => {}
                         () = shutdown.begun() => {}
                     }
                     Ok::<_, PartError>(())

@@ -49,7 +49,7 @@ impl Service {
             connections_max: limits.connections_max,
         };
         let server = Server::bind(SocketAddr::new(config.host, config.port), limits).await?;
-        let server = server.secured(&config.tls)?;
+        let server = server.secured(&config.tls)?.with_background(dependencies.line.store.background());
         config.port = server.address().port();
         let serves = dependencies.serves;
         let (api, of_parts) = Api::new(config, dependencies, server.stopping());

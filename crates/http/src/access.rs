@@ -112,7 +112,7 @@ impl Access {
             without_query: config.without_query.clone(),
             log_requests: config.log_requests,
             long_answers: Semaphore::new(cores.max(LONG_ANSWERS_MIN)),
-            bulk: BulkTurns::new(cores),
+            bulk: BulkTurns::new(cores, store.background().clone()),
             computing: permits(turns),
             sending: permits(turns),
             store,

@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_runtime::{FairSemaphore, RecentTenants, background};
+use bowline_runtime::{Background, FairSemaphore, RecentTenants, background};
 use bowline_types::TenantId;
 use tokio::sync::oneshot;
 
@@ -23,6 +23,7 @@ const TURN_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct BulkTurns {
     permits: FairSemaphore<TenantId>,
     recent: Mutex<RecentTenants>,
+    background: Background,
 }
 
 /// A turn of bulk work, held until it is dropped, or for half a second.
@@ -33,8 +34,12 @@ pub struct BulkTurn {
 }
 
 impl BulkTurns {
-    pub(crate) fn new(cores: usize) -> Self {
-        Self { permits: FairSemaphore::per_key(cores.saturating_sub(1).max(1)), recent: Mutex::default() }
+    pub(crate) fn new(cores: usize, background: Background) -> Self {
+        Self {
+            permits: FairSemaphore::per_key(cores.saturating_sub(1).max(1)),
+            recent: Mutex::default(),
+            background,
+        }
     }
 
     /// Notes a request of an account; whether it gives way to others.
@@ -42,7 +47,7 @@ impl BulkTurns {
         let Account::Tenant(tenant_id) = account else { return false };
         let mut recent = self.lock();
         recent.note(tenant_id);
-        recent.has_neighbour(tenant_id) && background::is_bulky(tenant_id)
+        recent.has_neighbour(tenant_id) && self.background.is_bulky(tenant_id)
     }
 
     /// Notes bulk work of an account. Beside another tenant, the calling task goes on in the background.
@@ -56,7 +61,7 @@ impl BulkTurns {
         background::move_task(limited.is_some()).await;
         let Some(tenant_id) = limited else { return BulkTurn::default() };
         let permit = self.permits.acquire(tenant_id).await;
-        if let Some(end) = background::rest_end() {
+        if let Some(end) = self.background.rest_end() {
             tokio::time::sleep_until(end).await;
         }
         let (end, ended) = oneshot::channel();
@@ -73,7 +78,7 @@ impl BulkTurns {
         if !self.lock().has_neighbour(tenant_id) {
             return None;
         }
-        background::note_bulk(tenant_id);
+        self.background.note_bulk(tenant_id);
         Some(tenant_id)
     }
 
@@ -91,7 +96,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_bulk_work_a_tenant_gives_way_while_another_one_is_there() {
-        let turns = BulkTurns::new(2);
+        let turns = BulkTurns::new(2, Background::default());
         let [busy, other] = [(); 2].map(|()| Account::Tenant(TenantId::random()));
         assert!(!turns.note(busy) && turns.limited_tenant(busy).is_none(), "it is alone");
         assert!(!turns.note(other) && !turns.note(busy), "neither has done bulk work beside the other");
@@ -107,7 +112,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn beside_another_tenant_bulk_work_leaves_a_core() {
-        let turns = BulkTurns::new(2);
+        let turns = BulkTurns::new(2, Background::default());
         let [busy, other] = [(); 2].map(|()| Account::Tenant(TenantId::random()));
         turns.note(busy);
         turns.note(Account::Operators);

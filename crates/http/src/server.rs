@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
-use bowline_runtime::{Shutdown, background};
+use bowline_runtime::{Background, Shutdown};
 use hyper::Request;
 use hyper::header::{HOST, HeaderValue};
 use hyper::rt::Executor;
@@ -70,6 +70,7 @@ pub struct Server {
     header_time: Duration,
     peer_time: Duration,
     connections: Connections,
+    background: Background,
 }
 
 /// Time limits of clients, and the number of connections; each is at least 1.
@@ -103,6 +104,7 @@ impl Server {
             header_time: Duration::from_secs(limits.header_secs_max.max(1)),
             peer_time,
             connections: Connections::new(limits.connections_max.max(1), peer_time),
+            background: Background::default(),
         })
     }
 
@@ -112,6 +114,11 @@ impl Server {
     /// The certificate or its key can't be used.
     pub fn secured(self, config: &TlsConfig) -> Result<Self, Error> {
         Ok(Self { tls: Tls::open(config).map_err(Error::Tls)?, ..self })
+    }
+
+    /// Lets the requests of bulky tenants move to this background.
+    pub fn with_background(self, background: &Background) -> Self {
+        Self { background: background.clone(), ..self }
     }
 
     /// Sets the routes.
@@ -183,7 +190,8 @@ impl Server {
         });
         let service = TowerToHyperService::new(with_peer);
         let (tls, ends) = (self.tls.clone(), Ends { closing, stopping: self.stopping.clone(), peer });
-        let (mut http1, mut http2) = (http1::Builder::new(), http2::Builder::new(Movable));
+        let (mut http1, mut http2) =
+            (http1::Builder::new(), http2::Builder::new(Movable(self.background.clone())));
         http1.timer(TokioTimer::new()).header_read_timeout(self.header_time);
         http2
             .timer(TokioTimer::new())
@@ -192,7 +200,7 @@ impl Server {
             .max_concurrent_streams(STREAMS_MAX)
             .max_send_buf_size(STREAM_UNSENT_BYTES_MAX);
         let header_time = self.header_time;
-        tokio::spawn(background::movable(async move {
+        tokio::spawn(self.background.movable(async move {
             let Some(tls) = tls else {
                 let connection = http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
                 return ends.of(connection, |connection| connection.graceful_shutdown(), pending()).await;
@@ -223,12 +231,12 @@ impl Server {
 }
 
 /// Runs each request of an HTTP/2 connection as a task that can give way by itself.
-#[derive(Debug, Clone, Copy)]
-struct Movable;
+#[derive(Debug, Clone)]
+struct Movable(Background);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Movable {
     fn execute(&self, work: F) {
-        tokio::spawn(background::movable(work));
+        tokio::spawn(self.0.movable(work));
     }
 }
 

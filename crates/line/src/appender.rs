@@ -9,7 +9,7 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bowline_runtime::{Clock, Shutdown, background};
+use bowline_runtime::{Clock, Shutdown};
 use bowline_store::{AppendOutcome, AppendReport, LineStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::{Code, StreamId};
 use bowline_ves::{Rejection, VerifiedEvent};
@@ -132,7 +132,7 @@ pub(crate) fn build(
     pending_max: usize,
     group_events_max: usize,
 ) -> (Appender, Sequencer) {
-    let (queue, turns) = queue::queue(pending_max);
+    let (queue, turns) = queue::queue(pending_max, store.background().clone());
     let appender = Appender { queue, store: Arc::clone(&store), group_events_max };
     (appender, Sequencer { turns, writer: GroupWriter { store, signer, clock }, group_events_max })
 }
@@ -307,10 +307,10 @@ impl GroupWriter {
         let bulky = turns.iter().filter(|turn| turn.is_bulky()).count();
         // Larger groups would let a flood of requests just below the size of bulk work claim the writer.
         if is_small && bulky < turns.len() {
-            background::note_small_write(began.elapsed());
+            self.store.background().note_small_write(began.elapsed());
         }
         if bulky > 0 {
-            background::note_bulky_write(began.elapsed());
+            self.store.background().note_bulky_write(began.elapsed());
         }
         written
     }

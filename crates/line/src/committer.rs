@@ -189,7 +189,7 @@ impl Committer {
 
     async fn list(&self, open: &mut OpenStreams) -> Result<(), StoreError> {
         // A listing is as long as a bulky tenant has made it. The commitments are everybody's, and do not give way.
-        background::move_task(background::has_bulky_tenant()).await;
+        background::move_task(self.store.background().has_bulky_tenant()).await;
         let listed = self.read_all(open).await;
         background::move_task(false).await;
         listed

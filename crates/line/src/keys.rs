@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use bowline_runtime::evict_if_full;
 use bowline_store::policies::{self, AgentPolicy};
 use bowline_store::{
     AgentKeyName, AgentKeyRecord, AgentKeyStatus, ChangeKind, LineStore, StoreError, key_bundles,
@@ -20,6 +19,7 @@ use bowline_ves::{
     AgentPublicKey, KeyObjection, MlDsaPublicKey, PreparedKey, Signature, Verification, VerifyKey,
 };
 use metrics::{counter, gauge};
+use quick_cache::unsync::Cache;
 
 use crate::metrics::{CACHE_ENTRIES, CACHE_ENTRIES_MAX, CACHE_HITS, CACHE_MISSES};
 
@@ -162,16 +162,15 @@ impl Drop for RingKey {
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRing {
     pub(crate) store: Arc<dyn LineStore>,
-    keys: Arc<Mutex<std::collections::HashMap<KeyName, Arc<RingKey>>>>,
+    keys: Arc<Mutex<Cache<KeyName, Arc<RingKey>>>>,
     places: Arc<Places>,
     ttl: Duration,
-    entries_max: usize,
 }
 
 impl KeyRing {
     pub(crate) fn new(store: Arc<dyn LineStore>, ttl: Duration, entries_max: usize) -> Self {
         gauge!(CACHE_ENTRIES_MAX, "cache" => "agent_keys").set(entries_max as f64);
-        Self { store, keys: Arc::default(), places: Arc::default(), ttl, entries_max }
+        Self { store, keys: Arc::new(Mutex::new(Cache::new(entries_max))), places: Arc::default(), ttl }
     }
 
     /// The key of that name; none if it is not registered.
@@ -224,12 +223,11 @@ impl KeyRing {
 
     fn remember(&self, name: KeyName, key: &Arc<RingKey>) {
         let mut keys = self.lock();
-        evict_if_full(&mut keys, self.entries_max, |key| self.is_fresh(key));
         keys.insert(name, Arc::clone(key));
         gauge!(CACHE_ENTRIES, "cache" => "agent_keys").set(keys.len() as f64);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, std::collections::HashMap<KeyName, Arc<RingKey>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Cache<KeyName, Arc<RingKey>>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,13 +2,13 @@
 //! one of them; within a tenant the order is that of arrival.
 //!
 //! The room is counted in events, from a request's arrival to its answer. Of that a tenant has its share ([`share_max`]): two
-//! thirds of the queue if it is alone, less beside others. While bulky tenants rest ([`background::rest_end`]), the turns pass them by.
+//! thirds of the queue if it is alone, less beside others. While bulky tenants rest ([`Background::rest_end`]), the turns pass them by.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bowline_runtime::{FairQueue, RecentTenants, background};
+use bowline_runtime::{Background, FairQueue, RecentTenants};
 use bowline_types::{TenantId, share_max};
 use metrics::gauge;
 use tokio::sync::Notify;
@@ -39,6 +39,7 @@ pub(crate) struct Turns<T>(Arc<Inner<T>>);
 #[derive(Debug)]
 struct Inner<T> {
     events_max: usize,
+    background: Background,
     waiting: Mutex<Waiting<T>>,
     changed: Notify,
 }
@@ -66,7 +67,7 @@ impl<T> Waiting<T> {
 }
 
 /// A queue with room for so many events.
-pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
+pub(crate) fn queue<T>(events_max: usize, background: Background) -> (Queue<T>, Turns<T>) {
     let waiting = Waiting {
         events: 0,
         unserved: 0,
@@ -76,7 +77,8 @@ pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
         awaited: 0,
         is_closed: false,
     };
-    let inner = Arc::new(Inner { events_max, waiting: Mutex::new(waiting), changed: Notify::new() });
+    let inner =
+        Arc::new(Inner { events_max, background, waiting: Mutex::new(waiting), changed: Notify::new() });
     (Queue(Arc::clone(&inner)), Turns(inner))
 }
 
@@ -144,7 +146,7 @@ impl<T> Turns<T> {
                 (false, _) => tokio::select! {
                     biased;
                     () = changed => {}
-                    () = background::rested() => {}
+                    () = self.0.background.rested() => {}
                 },
             }
         }
@@ -170,9 +172,9 @@ impl<T> Turns<T> {
     /// The same, if the request also fits a condition.
     pub(crate) fn next_if(&self, events_max: usize, fits: impl FnOnce(&T) -> bool) -> Option<Turn<T>> {
         let mut waiting = self.0.lock();
-        let is_resting = !waiting.is_closed && background::rest_end().is_some();
+        let is_resting = !waiting.is_closed && self.0.background.rest_end().is_some();
         let (tenant_id, (events, request)) = waiting.requests.pop_if(
-            |tenant_id| !(is_resting && background::is_bulky(*tenant_id)),
+            |tenant_id| !(is_resting && self.0.background.is_bulky(*tenant_id)),
             |(events, request)| *events <= events_max && fits(request),
         )?;
         waiting.unserved = waiting.unserved.saturating_sub(events);
@@ -232,7 +234,7 @@ pub(crate) struct Turn<T> {
 impl<T> Turn<T> {
     /// Whether its tenant gives way to others.
     pub(crate) fn is_bulky(&self) -> bool {
-        background::is_bulky(self.room.tenant_id)
+        self.room.queue.background.is_bulky(self.room.tenant_id)
     }
 }
 
@@ -272,7 +274,7 @@ mod tests {
 
     #[test]
     fn tenants_take_turns_and_each_keeps_its_order() {
-        let (queue, turns) = queue(100);
+        let (queue, turns) = queue(100, Background::default());
         let [a, b, c] = [(); 3].map(|()| TenantId::random());
         for (tenant, request) in [(a, "a1"), (a, "a2"), (a, "a3"), (b, "b1"), (c, "c1"), (b, "b2")] {
             queue.push(tenant, 1, request).unwrap();
@@ -283,7 +285,7 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_keeps_its_turn() {
-        let (queue, turns) = queue(100);
+        let (queue, turns) = queue(100, Background::default());
         let [a, b] = [(); 2].map(|()| TenantId::random());
         queue.push(a, 5, "large").unwrap();
         queue.push(b, 1, "small").unwrap();
@@ -293,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_newcomer_finds_room_beside_a_tenant_with_all_that_it_may_have() {
-        let (queue, turns) = queue(90);
+        let (queue, turns) = queue(90, Background::default());
         let greedy = TenantId::random();
         let held = (0..).take_while(|_| queue.push(greedy, 1, "more").is_ok()).count();
         assert_eq!(held, 60);
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn what_is_put_back_goes_behind_the_other_tenants_and_before_its_own() {
-        let (queue, turns) = queue(100);
+        let (queue, turns) = queue(100, Background::default());
         let [a, b] = [(); 2].map(|()| TenantId::random());
         for (tenant, events, request) in [(a, 9, "large"), (a, 1, "next"), (b, 1, "other")] {
             queue.push(tenant, events, request).unwrap();
@@ -323,7 +325,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_events_without_their_turn_fill_the_queue() {
-        let (queue, turns) = queue(100);
+        let (queue, turns) = queue(100, Background::default());
         let tenant = TenantId::random();
         let is_filled = async |events| {
             tokio::select! { biased; () = turns.filled(events) => true, () = std::future::ready(()) => false }
@@ -357,7 +359,7 @@ mod tests {
         let wakes = Arc::new(Wakes(AtomicUsize::new(0)));
         let waker = Waker::from(Arc::clone(&wakes));
         let mut context = Context::from_waker(&waker);
-        let ((queue, turns), tenant) = (queue(100), TenantId::random());
+        let ((queue, turns), tenant) = (queue(100, Background::default()), TenantId::random());
         let wakes_after = |request| {
             queue.push(tenant, 1, request).unwrap();
             wakes.0.load(Ordering::Relaxed)
@@ -376,7 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_queue_gives_out_what_waits_and_takes_nothing() {
-        let (queue, turns) = queue(10);
+        let (queue, turns) = queue(10, Background::default());
         let tenant = TenantId::random();
         queue.push(tenant, 1, "waits").unwrap();
         turns.close();

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, SecretsKeys, Tasks, background, compute};
+use bowline_runtime::{Clock, SecretsKeys, Tasks, compute};
 use bowline_store::{LineStore, StoreError, StoredEvent, sign_receipts};
 use bowline_ves::SequencerSigner;
 
@@ -158,6 +158,7 @@ impl Service {
         let shutdown = tasks.shutdown().clone();
         tasks.spawn("sequencer", self.sequencer.run(shutdown.clone()));
         tasks.spawn("dead letters", self.letter_office.run(shutdown.clone()));
-        tasks.spawn("committer", background::movable(self.committer.run(shutdown)));
+        let background = self.committer.store.background().clone();
+        tasks.spawn("committer", background.movable(self.committer.run(shutdown)));
     }
 }

@@ -1,12 +1,13 @@
 //! The contract that every store of the line keeps: one trait a subject, and all of them together.
 //!
-//! Each subject's trait stands in its folder, beside its two implementations. The conformance suite in `tests/it` runs
-//! each sentence of them on each implementation.
+//! Each subject's trait is next to its implementation. The conformance suite in `tests/it` runs each sentence of them on
+//! both engines.
 
 use std::fmt::Debug;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_runtime::Background;
 
 use crate::audit_log::AuditStore;
 use crate::budgets::BudgetStore;
@@ -75,6 +76,9 @@ pub trait LineStore:
 
     /// The epochs of cached records, as this process knows them.
     fn changes(&self) -> &Changes;
+
+    /// Divides the cores and the time of this store's writer between bulky tenants and others.
+    fn background(&self) -> &Background;
 
     /// The gate that stops the line's growth while this node's disk has no room; none if the store is elsewhere.
     fn gate(&self) -> Option<&WriteGate> {

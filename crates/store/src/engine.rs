@@ -21,6 +21,7 @@ use crate::cursors::CursorStep;
 use crate::metrics::count_error;
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
+use crate::sql::sql;
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::{Answer, Failure, typed};
 use crate::{ChangeKind, Changes, Lease, StoreError, Tail, changes, cursors, leases};
@@ -110,10 +111,7 @@ impl Tx<'_> {
     /// # Errors
     /// The store's.
     pub async fn forget_cursors(&mut self, follower: &str) -> Result<(), Failure> {
-        match &mut self.connection {
-            TxConnection::Sqlite(connection) => cursors::sqlite::forget(connection, follower),
-            TxConnection::Postgres(connection) => Ok(cursors::postgres::forget(connection, follower).await?),
-        }
+        sql("DELETE FROM follower_cursors WHERE follower = $1").bind(follower).execute(self).await.map(drop)
     }
 
     /// Raises the epoch of that kind when the transaction commits. The epoch's row is locked from then until the end

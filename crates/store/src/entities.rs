@@ -4,7 +4,8 @@
 
 use bowline_types::StreamId;
 
-use crate::{Engine, StoreError, archive, reading};
+use crate::sql::{Row, by_engine};
+use crate::{Engine, StoreError, archive};
 
 /// An entity of a stream.
 #[derive(Debug, Clone)]
@@ -62,64 +63,18 @@ async fn find(
     if entity.entity_type.contains('\0') || entity.entity_id.contains('\0') {
         return Ok(None);
     }
-    reading!(engine, find(&entity, order, offset))
+    let select = by_engine(|dialect| {
+        let (stream, position) = (dialect.of_stream(), dialect.pick("position", "sequence_number"));
+        format!(
+            "SELECT sequence_number, entity_version FROM ves_events WHERE {stream} AND entity_type = $3 AND entity_id = $4
+             ORDER BY {position} {order} LIMIT 1 OFFSET $5"
+        )
+    });
+    let select = select.bind_stream(entity.stream).bind(entity.entity_type).bind(entity.entity_id);
+    select.bind(offset).read_one(engine).await?.as_ref().map(position).transpose()
 }
 
-mod sqlite {
-    use rusqlite::{Connection, OptionalExtension as _, Result};
-
-    use super::{Entity, EntityPosition};
-    use crate::sqlite::rows::unsigned;
-
-    pub(super) fn find(
-        connection: &Connection,
-        entity: &Entity,
-        order: &str,
-        offset: i64,
-    ) -> Result<Option<EntityPosition>> {
-        let Entity { stream, entity_type, entity_id } = entity;
-        let mut select = connection.prepare_cached(&format!(
-            "SELECT sequence_number, entity_version FROM ves_events
-             WHERE stream_no = (SELECT stream_no FROM streams WHERE tenant_id = ?1 AND store_id = ?2)
-               AND entity_type = ?3 AND entity_id = ?4 ORDER BY position {order} LIMIT 1 OFFSET ?5"
-        ))?;
-        let values =
-            (stream.tenant_id.as_bytes(), stream.store_id.as_bytes(), entity_type, entity_id, offset);
-        select
-            .query_row(values, |row| {
-                Ok(EntityPosition { sequence_number: unsigned(row, 0)?, version: unsigned(row, 1)? })
-            })
-            .optional()
-    }
-}
-
-mod postgres {
-    use sqlx::{AssertSqlSafe, Result};
-
-    use super::{Entity, EntityPosition};
-    use crate::postgres::pool::Pool;
-    use crate::postgres::rows::unsigned;
-
-    pub(super) async fn find(
-        pool: &Pool,
-        entity: &Entity,
-        order: &str,
-        offset: i64,
-    ) -> Result<Option<EntityPosition>> {
-        let Entity { stream, entity_type, entity_id } = entity;
-        let select = sqlx::query(AssertSqlSafe(format!(
-            "SELECT sequence_number, entity_version FROM ves_events
-             WHERE tenant_id = $1 AND store_id = $2 AND entity_type = $3 AND entity_id = $4
-             ORDER BY sequence_number {order} LIMIT 1 OFFSET $5"
-        )));
-        let select = select.bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid());
-        let Some(row) = select.bind(entity_type).bind(entity_id).bind(offset).fetch_optional(pool).await?
-        else {
-            return Ok(None);
-        };
-        Ok(Some(EntityPosition {
-            sequence_number: unsigned(&row, "sequence_number")?,
-            version: unsigned(&row, "entity_version")?,
-        }))
-    }
+/// The columns `sequence_number` and `entity_version`.
+pub(crate) fn position(row: &Row) -> Result<EntityPosition, StoreError> {
+    Ok(EntityPosition { sequence_number: row.get("sequence_number")?, version: row.get("entity_version")? })
 }

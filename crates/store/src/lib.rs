@@ -35,8 +35,7 @@ mod sqlite;
 mod tail;
 
 pub use audit_log::{AUDIT_LOG_KEEP_DAYS, AuditEntry, AuditQuery, AuditStore};
-pub use budgets::BudgetStore;
-pub use budgets::records::BudgetRecord;
+pub use budgets::{BudgetRecord, BudgetStore};
 pub use changes::{ChangeKind, Changes};
 pub use commitments::CommitmentStore;
 pub use commitments::corrections::{ChainPlace, ChainQuery, CorrectionStore, NewCorrection};
@@ -71,11 +70,11 @@ pub use keys::changes::{
     AgentKeyFilter, AgentKeyName, ApiKeyFilter, ChangedKey, HashPrefix, KeyChange, KeyRotation, MadeKeys,
     Retire, RevokedApiKey, RotatedKey,
 };
+pub use keys::ends::sqlite::carry_sqlite_key_ends;
 pub use keys::ends::{EndedKeys, KeyEnds};
 pub use keys::records::{
     AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, KeyMaker, Permission, RegisterKey, SequencerKeyRecord,
 };
-pub use keys::sqlite::ends::carry_sqlite_key_ends;
 pub use leases::{Lease, LeaseStore};
 pub use letters::DeadLetterStore;
 pub use letters::records::{

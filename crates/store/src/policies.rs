@@ -7,8 +7,8 @@ use bowline_types::{AgentId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::features::{self, Feature};
-use crate::postgres::error::refuse;
-use crate::{AGENT_RECORDS_MAX, ChangeKind, Engine, StoreError, TxConnection, reading};
+use crate::sql::sql;
+use crate::{AGENT_RECORDS_MAX, ChangeKind, Engine, StoreError};
 
 /// What one agent may append. A rule is an exact type, or a prefix followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,9 @@ pub async fn get(
     tenant_id: TenantId,
     agent_id: AgentId,
 ) -> Result<Option<AgentPolicy>, StoreError> {
-    let json = reading!(engine, get(tenant_id, agent_id))?;
+    let select = sql("SELECT policy FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2");
+    let row = select.bind(tenant_id).bind(agent_id).read_one(engine).await?;
+    let json: Option<String> = row.map(|row| row.get("policy")).transpose()?;
     json.map(|json| serde_json::from_str(&json)).transpose().map_err(|error| {
         StoreError::Internal(format!("the stored policy of agent {agent_id} is damaged: {error}"))
     })
@@ -47,65 +49,10 @@ pub async fn put(
 ) -> Result<bool, StoreError> {
     let json = serde_json::to_string(policy).map_err(|error| StoreError::Internal(error.to_string()))?;
     features::require(engine, Feature::AGENT_POLICIES).await?;
-    engine
-        .transact(move |tx| {
-            Box::pin(async move {
-                tx.raise(ChangeKind::AGENT_KEYS);
-                Ok(match tx.connection() {
-                    TxConnection::Sqlite(connection) => sqlite::put(connection, tenant_id, agent_id, &json)?,
-                    TxConnection::Postgres(connection) => {
-                        postgres::put(connection, tenant_id, agent_id, &json).await.map_err(|e| refuse(&e))?
-                    }
-                })
-            })
-        })
-        .await
-}
-
-mod sqlite {
-    use rusqlite::{Connection, OptionalExtension as _, Result};
-
-    use super::{AGENT_RECORDS_MAX, AgentId, TenantId};
-
-    pub(super) fn get(connection: &Connection, tenant: TenantId, agent: AgentId) -> Result<Option<String>> {
-        let sql = "SELECT policy FROM agent_policies WHERE tenant_id = ?1 AND agent_id = ?2";
-        connection
-            .prepare_cached(sql)?
-            .query_row((tenant.as_bytes(), agent.as_bytes()), |row| row.get(0))
-            .optional()
-    }
-
-    pub(super) fn put(connection: &Connection, tenant: TenantId, agent: AgentId, json: &str) -> Result<bool> {
-        let sql = "INSERT INTO agent_policies (tenant_id, agent_id, policy)
-             SELECT ?1, ?2, ?3 WHERE (SELECT count(*) FROM agent_policies WHERE tenant_id = ?1 AND agent_id <> ?2) < ?4
-             ON CONFLICT (tenant_id, agent_id) DO UPDATE SET policy = excluded.policy";
-        Ok(connection.execute(sql, (tenant.as_bytes(), agent.as_bytes(), json, AGENT_RECORDS_MAX))? > 0)
-    }
-}
-
-mod postgres {
-    use sqlx::{PgConnection, Result};
-
-    use super::{AGENT_RECORDS_MAX, AgentId, TenantId};
-    use crate::postgres::pool::Pool;
-
-    pub(super) async fn get(pool: &Pool, tenant: TenantId, agent: AgentId) -> Result<Option<String>> {
-        let sql = "SELECT policy FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2";
-        sqlx::query_scalar(sql).bind(tenant.uuid()).bind(agent.uuid()).fetch_optional(pool).await
-    }
-
-    pub(super) async fn put(
-        connection: &mut PgConnection,
-        tenant: TenantId,
-        agent: AgentId,
-        json: &str,
-    ) -> Result<bool> {
-        let sql = "INSERT INTO agent_policies (tenant_id, agent_id, policy)
-             SELECT $1, $2, $3 WHERE EXISTS (SELECT FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2)
-                 OR (SELECT count(*) FROM agent_policies WHERE tenant_id = $1) < $4
-             ON CONFLICT (tenant_id, agent_id) DO UPDATE SET policy = excluded.policy";
-        let upsert =
-            sqlx::query(sql).bind(tenant.uuid()).bind(agent.uuid()).bind(json).bind(AGENT_RECORDS_MAX);
-        Ok(upsert.execute(connection).await?.rows_affected() > 0)
-    }
+    let upsert = sql("INSERT INTO agent_policies (tenant_id, agent_id, policy)
+         SELECT $1, $2, $3 WHERE EXISTS (SELECT 1 FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2)
+             OR (SELECT count(*) FROM agent_policies WHERE tenant_id = $1) < $4
+         ON CONFLICT (tenant_id, agent_id) DO UPDATE SET policy = excluded.policy");
+    let upsert = upsert.bind(tenant_id).bind(agent_id).bind(json).bind(AGENT_RECORDS_MAX);
+    Ok(upsert.change_raising(engine, ChangeKind::AGENT_KEYS).await? > 0)
 }

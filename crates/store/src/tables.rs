@@ -11,9 +11,10 @@ macro_rules! reading {
             $crate::Engine::Sqlite(store) => {
                 store.with_reader(move |connection| Ok(sqlite::$name(connection, $($argument),*)?)).await
             }
-            $crate::Engine::Postgres(store) => postgres::$name(store.connections()?, $($argument),*)
-                .await
-                .map_err(|error| $crate::tables::postgres::refuse(&error)),
+            $crate::Engine::Postgres(store) => {
+                let read = postgres::$name(store.connections()?, $($argument),*).await;
+                store.counted(read.map_err(|error| $crate::tables::postgres::refuse(&error)))
+            }
         }
     };
 }

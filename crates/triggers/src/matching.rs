@@ -195,7 +195,7 @@ impl Matcher {
         let mut housekeeping = Housekeeping::begin(&context);
         while !shutdown.has_begun() {
             // Long listings and large triggers are a bulky tenant's work, too.
-            background::move_task(background::has_bulky_tenant()).await;
+            background::move_task(context.store.background().has_bulky_tenant()).await;
             // A round may be cut off between any two steps.
             tokio::select! {
                 biased;
@@ -233,7 +233,8 @@ impl MakeLane for LaneMaker {
         stream: StreamId,
         share: Arc<TenantShare>,
     ) -> impl Future<Output = LaneEnd> + Send + 'static {
-        background::movable(Lane::new(Arc::clone(&self.context), stream, share).run(self.shutdown.clone()))
+        let lane = Lane::new(Arc::clone(&self.context), stream, share);
+        self.context.store.background().movable(lane.run(self.shutdown.clone()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bowline_causation::Journal;
 use bowline_deliveries::{ActionRules, RedisQueue};
-use bowline_runtime::{Clock, Tasks, background};
+use bowline_runtime::{Clock, Tasks};
 use bowline_store::LineStore;
 
 use crate::{Config, Handle, matching};
@@ -54,6 +54,9 @@ impl Service {
     /// Starts to match events: chains share themselves out among the processes that do.
     pub fn spawn_matching(&self, tasks: &Tasks) {
         let matcher = matching::Matcher::new(&self.config.matching, &self.dependencies, self.journal.clone());
-        tasks.spawn("triggers", background::movable(matcher.run(tasks.shutdown().clone())));
+        tasks.spawn(
+            "triggers",
+            self.dependencies.store.background().movable(matcher.run(tasks.shutdown().clone())),
+        );
     }
 }

@@ -4,6 +4,7 @@
 
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_store::sql::{Row, Statement, sql};
 use bowline_store::{Engine, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::actions::CHANGES;
-use super::{Bind, Row, decode, query, read, write};
 
 const ALL: &str = "SELECT details FROM organization_documents WHERE kind = 'action_access'";
 const ONE: &str = "SELECT details FROM organization_documents WHERE tenant_id = $1 AND kind = 'action_access' AND name = $2";
@@ -51,25 +51,18 @@ impl AccessRecord {
         Self { tenant_id, name: name.to_owned(), version: SystemClock.now().micros(), access }
     }
 
-    /// Runs the statement that changes the subject, and stores this record if it returned a row.
-    pub(super) async fn save_with(
-        mut self,
-        engine: &Engine,
-        sql: &'static str,
-        binds: Vec<Bind>,
-    ) -> Result<bool, StoreError> {
+    /// Runs the statement that changes the subject, and stores this record if it changed a row.
+    pub(super) async fn save_with(mut self, engine: &Engine, change: Statement) -> Result<bool, StoreError> {
         const UPSERT: &str = "INSERT INTO organization_documents VALUES ($1, 'action_access', $2, $3)
             ON CONFLICT (tenant_id, kind, name) DO UPDATE SET details = $3";
         let saved = engine.transact(move |tx| {
             Box::pin(async move {
                 // The subject's row lock orders concurrent changes.
-                if !write(tx, sql, binds).await? {
+                if change.execute(tx).await? == 0 {
                     return Ok(false);
                 }
-                self.version = self.version.max(version(&query(tx, ONE, self.key()).await?)? + 1);
-                let mut binds = self.key();
-                binds.push(Bind::Text(json!(self).to_string()));
-                write(tx, UPSERT, binds).await?;
+                self.version = self.version.max(version(&self.keyed(ONE).query(tx).await?)? + 1);
+                self.keyed(UPSERT).bind(json!(self).to_string()).execute(tx).await?;
                 tx.raise(CHANGES);
                 Ok(true)
             })
@@ -79,14 +72,14 @@ impl AccessRecord {
 
     /// Whether the database lacks this change.
     pub(crate) async fn is_lost(&self, engine: &Engine) -> Result<bool, StoreError> {
-        Ok(version(&read(engine, ONE, self.key()).await?)? < self.version)
+        Ok(version(&self.keyed(ONE).read(engine).await?)? < self.version)
     }
 
-    fn key(&self) -> Vec<Bind> {
-        vec![Bind::Id(self.tenant_id.uuid()), Bind::Text(self.name.clone())]
+    fn keyed(&self, text: &'static str) -> Statement {
+        sql(text).bind(self.tenant_id).bind(&self.name)
     }
 }
 
 fn version(rows: &[Row]) -> Result<i64, StoreError> {
-    rows.first().map_or(Ok(0), |row| Ok(decode::<AccessRecord>(row)?.version))
+    rows.first().map_or(Ok(0), |row| Ok(row.json::<AccessRecord>("details")?.version))
 }

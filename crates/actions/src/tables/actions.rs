@@ -6,7 +6,8 @@ use bowline_deliveries::reseal_action;
 use bowline_deliveries::tables::ActionRecord;
 use bowline_runtime::RotatingKey;
 use bowline_store::sealed_columns::{SealedColumn, Statements};
-use bowline_store::{ChangeKind, Diagnostics, Engine, Reader, StoreError};
+use bowline_store::sql::{decode, only, sql};
+use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,6 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::access::{Access, AccessRecord};
-use super::{Bind, decode, read};
 use crate::definition::Definition;
 
 pub(crate) const CHANGES: ChangeKind = ChangeKind::new("named_actions");
@@ -71,21 +71,14 @@ pub(crate) async fn list(engine: &Engine, tenant_id: TenantId) -> Result<Vec<Sto
 
 /// The versions of all organizations' actions.
 pub(crate) async fn versions(engine: &Engine) -> Result<Vec<Uuid>, StoreError> {
-    let sql = match engine {
-        Engine::Sqlite(_) => "SELECT hex(version_id) FROM named_actions",
-        Engine::Postgres(_) => "SELECT version_id::text FROM named_actions",
-    };
-    read(engine, sql, Vec::new())
-        .await?
-        .iter()
-        .map(|(id, _)| id.parse().map_err(StoreError::damaged))
-        .collect()
+    decode(&sql("SELECT version_id FROM named_actions").read(engine).await?, |row| row.get("version_id"))
 }
 
 /// Whether the database has an action or a call.
 pub(crate) async fn are_used(engine: &Engine) -> Result<bool, StoreError> {
-    let sql = "SELECT '' WHERE EXISTS (SELECT 1 FROM named_actions) OR EXISTS (SELECT 1 FROM action_calls)";
-    Ok(!read(engine, sql, Vec::new()).await?.is_empty())
+    let select =
+        sql("SELECT 1 WHERE EXISTS (SELECT 1 FROM named_actions) OR EXISTS (SELECT 1 FROM action_calls)");
+    Ok(select.read_one(engine).await?.is_some())
 }
 
 /// Returns false if the organization has [`ACTIONS_MAX`] others.
@@ -101,16 +94,17 @@ pub(crate) async fn put_as(
 ) -> Result<bool, StoreError> {
     const SQL: &str = "INSERT INTO named_actions SELECT $1, $2, $3, $4, $5
         WHERE (SELECT count(*) FROM named_actions WHERE tenant_id = $2 AND action_id <> $1) < $6
-        ON CONFLICT (action_id) DO UPDATE SET version_id = $3, details = $4, sealed = $5 RETURNING ''";
-    let mut binds = Vec::from(
-        [action_id(action.tenant_id, &action.name), action.tenant_id.uuid(), action.version_id].map(Bind::Id),
-    );
-    binds.extend([
-        Bind::Text(json!(action).to_string()),
-        Bind::Bytes(action.sealed.clone()),
-        Bind::Number(ACTIONS_MAX),
-    ]);
-    record.save_with(engine, SQL, binds).await
+        ON CONFLICT (action_id) DO UPDATE SET version_id = $3, details = $4, sealed = $5";
+    let upsert = sql(SQL)
+        .bind(action_id(action.tenant_id, &action.name))
+        .bind(action.tenant_id)
+        .bind(action.version_id);
+    record
+        .save_with(
+            engine,
+            upsert.bind(json!(action).to_string()).bind(action.sealed.clone()).bind(ACTIONS_MAX),
+        )
+        .await
 }
 
 pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: &str) -> Result<bool, StoreError> {
@@ -118,8 +112,9 @@ pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: &str) -> 
 }
 
 pub(crate) async fn delete_as(engine: &Engine, record: AccessRecord) -> Result<bool, StoreError> {
-    let binds = vec![Bind::Id(action_id(record.tenant_id, &record.name))];
-    record.save_with(engine, "DELETE FROM named_actions WHERE action_id = $1 RETURNING ''", binds).await
+    let delete =
+        sql("DELETE FROM named_actions WHERE action_id = $1").bind(action_id(record.tenant_id, &record.name));
+    record.save_with(engine, delete).await
 }
 
 pub(crate) fn sealed_secrets(key: RotatingKey) -> SealedColumn {
@@ -141,26 +136,14 @@ pub(crate) fn sealed_secrets(key: RotatingKey) -> SealedColumn {
 }
 
 async fn select(engine: &Engine, column: &str, id: Uuid) -> Result<Vec<StoredAction>, StoreError> {
-    let rows = read(
-        engine,
-        format!("SELECT details, sealed FROM named_actions WHERE {column} = $1"),
-        vec![Bind::Id(id)],
-    )
-    .await?;
-    rows.iter().map(|row| Ok(StoredAction { sealed: row.1.clone(), ..decode(row)? })).collect()
+    let rows = sql(format!("SELECT details, sealed FROM named_actions WHERE {column} = $1"))
+        .bind(id)
+        .read(engine)
+        .await?;
+    decode(&rows, |row| Ok(StoredAction { sealed: row.get("sealed")?, ..row.json("details")? }))
 }
 
 /// The number of actions, for the doctor.
 pub(crate) async fn count(inspector: &dyn Diagnostics) -> Result<u64, StoreError> {
-    const SQL: &str = "SELECT CAST(count(*) AS text) FROM named_actions";
-    let rows = match inspector.reader().await? {
-        Reader::Sqlite(file) => {
-            file.run(|connection| Ok(super::on_sqlite(connection, SQL, Vec::new())?)).await?
-        }
-        Reader::Postgres(mut connection) => {
-            let connection: &mut sqlx::PgConnection = &mut connection;
-            super::on_postgres(connection, SQL.to_owned(), Vec::new()).await?
-        }
-    };
-    rows.iter().map(decode::<u64>).sum()
+    only(sql("SELECT count(*) AS actions FROM named_actions").inspect(inspector).await?)?.get("actions")
 }

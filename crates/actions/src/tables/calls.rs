@@ -10,13 +10,13 @@ use bowline_causation::calls::{CallFilter, CallState};
 use bowline_deliveries::JobOwner;
 use bowline_deliveries::dispatch::{AGENT_CALL, CALL_OWNER};
 use bowline_deliveries::tables::{self as jobs, JOBS, NewJob, control};
+use bowline_store::sql::{Statement, decode, only, sql};
 use bowline_store::{Engine, StoreError};
 use bowline_types::TenantId;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::actions::action_id;
-use super::{Bind, decode, read, write};
 use crate::lifecycle::CallRecord;
 
 const OPEN: &str = "state IN ('awaiting_approval', 'waiting', 'running')";
@@ -45,39 +45,32 @@ pub(crate) async fn get(
     tenant_id: TenantId,
     id: Uuid,
 ) -> Result<Option<CallRecord>, StoreError> {
-    Ok(select(engine, "call_id = $1", vec![Bind::Id(id)])
-        .await?
-        .pop()
-        .filter(|call| call.tenant_id == tenant_id))
+    Ok(read(engine, select("call_id = $1").bind(id)).await?.pop().filter(|call| call.tenant_id == tenant_id))
 }
 
 /// Inserts revision 1, or replaces the previous revision. Returns false if another writer was faster.
 pub(crate) async fn save(engine: &Engine, call: &CallRecord, change: JobChange) -> Result<bool, StoreError> {
     const SQL: &str = "INSERT INTO action_calls VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
         ON CONFLICT (call_id) DO UPDATE SET revision = $8, state = $9, has_pending = $10, details = $11
-        WHERE action_calls.revision = $8 - 1 RETURNING ''";
-    let ids = [
-        call.id,
-        call.tenant_id.uuid(),
-        action_id(call.tenant_id, &call.action),
-        call.version_id,
-        call.story_id.uuid(),
-    ];
-    let mut binds = Vec::from(ids.map(Bind::Id));
-    binds.extend([
-        Bind::Text(call.caller.clone()),
-        Bind::Number(call.created_at.micros()),
-        Bind::Number(call.revision),
-        Bind::Text(call.state.as_str().to_owned()),
-        Bind::Number(call.pending.is_some().into()),
-        Bind::Text(json!(call).to_string()),
-    ]);
+        WHERE action_calls.revision = $8 - 1";
+    let upsert = sql(SQL)
+        .bind(call.id)
+        .bind(call.tenant_id)
+        .bind(action_id(call.tenant_id, &call.action))
+        .bind(call.version_id)
+        .bind(call.story_id.uuid())
+        .bind(&call.caller)
+        .bind(call.created_at.micros())
+        .bind(call.revision)
+        .bind(call.state.as_str())
+        .bind(i64::from(call.pending.is_some()))
+        .bind(json!(call).to_string());
     let (job, id, now) = ([job_of(call)], call.id, call.updated_at);
     let saved = engine.transact_grouped(move |tx| {
         Box::pin(async move {
             let tags =
                 if change == JobChange::Enqueue { Some(jobs::lock_tags(tx, &job).await?) } else { None };
-            if !write(tx, SQL, binds).await? {
+            if upsert.execute(tx).await? == 0 {
                 return Ok(false);
             }
             if change == JobChange::Withdraw {
@@ -95,14 +88,10 @@ pub(crate) async fn save(engine: &Engine, call: &CallRecord, change: JobChange) 
 }
 
 pub(crate) async fn count_open(engine: &Engine, action_id: Uuid, caller: &str) -> Result<u64, StoreError> {
-    let sql = format!(
-        "SELECT CAST(count(*) AS text) FROM action_calls WHERE action_id = $1 AND caller = $2 AND {OPEN}"
-    );
-    read(engine, sql, vec![Bind::Id(action_id), Bind::Text(caller.to_owned())])
-        .await?
-        .iter()
-        .map(decode::<u64>)
-        .sum()
+    let count = sql(format!(
+        "SELECT count(*) AS calls FROM action_calls WHERE action_id = $1 AND caller = $2 AND {OPEN}"
+    ));
+    only(count.bind(action_id).bind(caller).read(engine).await?)?.get("calls")
 }
 
 pub(crate) async fn list(
@@ -118,27 +107,19 @@ pub(crate) async fn list(
     let mut calls = Vec::new();
     for states in states.chunks(states_per_query) {
         let names: Vec<_> = states.iter().map(|state| state.as_str()).collect();
-        let mut sql = format!("{column} IN ('{}') AND (created_at, call_id) < ($1, $2)", names.join("', '"));
-        let mut binds = vec![
-            Bind::Number(at),
-            Bind::Id(id),
-            Bind::Number(i64::try_from(filter.limit).unwrap_or(i64::MAX)),
-        ];
-        let tenant = if filter.story_id.is_some() { "coalesce(tenant_id, tenant_id)" } else { "tenant_id" };
+        let (tenant, story) = match filter.story_id {
+            Some(_) => ("coalesce(tenant_id, tenant_id)", "AND story_id = $5"),
+            None => ("tenant_id", ""),
+        };
         let action = filter.action.as_ref().map(|name| action_id(tenant_id, name));
-        for (column, id) in [
-            (tenant, Some(tenant_id.uuid())),
-            ("story_id", filter.story_id.map(|id| id.uuid())),
-            ("action_id", action),
-        ] {
-            if let Some(id) = id {
-                binds.push(Bind::Id(id));
-                sql += &format!(" AND {column} = ${}", binds.len());
-            }
-        }
-        calls.extend(
-            select(engine, &format!("{sql} ORDER BY created_at DESC, call_id DESC LIMIT $3"), binds).await?,
-        );
+        let page = select(&format!(
+            "{column} IN ('{}') AND (created_at, call_id) < ($1, $2) AND {tenant} = $4 {story} {}
+             ORDER BY created_at DESC, call_id DESC LIMIT $3",
+            names.join("', '"),
+            action.map_or("", |_| "AND action_id = $6"),
+        ));
+        let page = page.bind(at).bind(id).bind(filter.limit).bind(tenant_id);
+        calls.extend(read(engine, page.bind(filter.story_id.map(|id| id.uuid())).bind(action)).await?);
     }
     calls.sort_by_key(|call| Reverse((call.created_at, call.id, call.revision)));
     calls.dedup_by_key(|call| call.id);
@@ -160,16 +141,16 @@ pub(crate) async fn unsettled(
             "call_id IN (SELECT call_id FROM action_calls WHERE {OPEN} AND version_id NOT IN (SELECT version_id FROM named_actions))"
         ),
     };
-    select(engine, &format!("{condition} AND call_id > $1 ORDER BY call_id LIMIT 100"), vec![Bind::Id(after)])
+    read(engine, select(&format!("{condition} AND call_id > $1 ORDER BY call_id LIMIT 100")).bind(after))
         .await
 }
 
-async fn select(engine: &Engine, condition: &str, binds: Vec<Bind>) -> Result<Vec<CallRecord>, StoreError> {
-    read(engine, format!("SELECT details FROM action_calls WHERE {condition}"), binds)
-        .await?
-        .iter()
-        .map(decode)
-        .collect()
+fn select(condition: &str) -> Statement {
+    sql(format!("SELECT details FROM action_calls WHERE {condition}"))
+}
+
+async fn read(engine: &Engine, select: Statement) -> Result<Vec<CallRecord>, StoreError> {
+    decode(&select.read(engine).await?, |row| row.json("details"))
 }
 
 fn job_of(call: &CallRecord) -> NewJob {

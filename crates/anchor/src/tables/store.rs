@@ -21,20 +21,10 @@ use super::{ANCHORS, AnchorStore, postgres, progress, send, sqlite, target};
 #[derive(Debug, Clone)]
 pub(super) struct Anchors(pub(super) Engine);
 
-impl Anchors {
-    /// Counts a failed read on PostgreSQL, where it may start a probe of the database. Transactions count their own.
-    fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        match &self.0 {
-            Engine::Sqlite(_) => result,
-            Engine::Postgres(store) => store.counted(result),
-        }
-    }
-}
-
 #[async_trait]
 impl AnchorStore for Anchors {
     async fn anchor_target(&self) -> Result<Option<AnchorTarget>, StoreError> {
-        self.counted(target::present(&self.0).await)
+        target::present(&self.0).await
     }
 
     async fn choose_anchor_target(
@@ -48,11 +38,11 @@ impl AnchorStore for Anchors {
     }
 
     async fn pending_streams(&self, limit: usize) -> Result<Vec<PendingStream>, StoreError> {
-        self.counted(progress::pending_streams(&self.0, limit).await)
+        progress::pending_streams(&self.0, limit).await
     }
 
     async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError> {
-        self.counted(reading!(&self.0, pending_of(stream, limit)))
+        reading!(&self.0, pending_of(stream, limit))
     }
 
     async fn pending(
@@ -60,7 +50,7 @@ impl AnchorStore for Anchors {
         scope: ReadScope,
         limit: usize,
     ) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
-        self.counted(reading!(&self.0, pending(scope, limit)))
+        reading!(&self.0, pending(scope, limit))
     }
 
     async fn wake_anchoring(&self) -> Result<(), StoreError> {
@@ -72,7 +62,7 @@ impl AnchorStore for Anchors {
     }
 
     async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError> {
-        self.counted(progress::backlog(&self.0).await)
+        progress::backlog(&self.0).await
     }
 
     async fn record_send(&self, lease: &Lease, send: AnchorSend) -> Result<(), StoreError> {
@@ -92,7 +82,7 @@ impl AnchorStore for Anchors {
     }
 
     async fn live_sends(&self) -> Result<Vec<AnchorSend>, StoreError> {
-        self.counted(reading!(&self.0, live_sends()))
+        reading!(&self.0, live_sends())
     }
 
     async fn anchored_ends(
@@ -100,7 +90,7 @@ impl AnchorStore for Anchors {
         after: Option<StreamId>,
         limit: usize,
     ) -> Result<Vec<AnchoredEnd>, StoreError> {
-        self.counted(progress::anchored_ends(&self.0, after, limit).await)
+        progress::anchored_ends(&self.0, after, limit).await
     }
 
     async fn unmark_anchors(
@@ -125,15 +115,15 @@ impl AnchorStore for Anchors {
     }
 
     async fn anchor_blocks(&self, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
-        self.counted(target::blocks(&self.0, limit).await)
+        target::blocks(&self.0, limit).await
     }
 
     async fn anchor_rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
-        self.counted(reading!(&self.0, anchor_rows(filter)))
+        reading!(&self.0, anchor_rows(filter))
     }
 
     async fn sends_of(&self, batch_id: BatchId) -> Result<Vec<AnchorSend>, StoreError> {
-        self.counted(reading!(&self.0, sends_of(batch_id)))
+        reading!(&self.0, sends_of(batch_id))
     }
 
     async fn report_anchor(

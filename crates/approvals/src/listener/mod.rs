@@ -218,13 +218,14 @@ impl Listener {
         address: std::net::SocketAddr,
         tls: &TlsConfig,
         limits: &bowline_types::Limits,
+        background: &bowline_runtime::Background,
     ) -> Result<Self, Error> {
         let limits = ServerLimits {
             header_secs_max: 10,
             slow_reader_secs_max: limits.slow_reader_secs_max,
             connections_max: limits.connections_max,
         };
-        let server = Server::bind(address, limits).await?.secured(tls)?;
+        let server = Server::bind(address, limits).await?.secured(tls)?.with_background(background);
         tracing::info!(component = "approvals", listener = "approvals", address = %server.address(), "Listening");
         Ok(Self(server))
     }

@@ -37,7 +37,8 @@ pub(super) struct Arrivals {
 impl Arrivals {
     pub(super) fn new(mut stream: FrameStream, shared: Arc<Shared>) -> Self {
         let (sender, verified) = mpsc::channel(WAITING_MAX);
-        let task = tokio::spawn(background::movable(async move {
+        let runtime = shared.store.background().clone();
+        let task = tokio::spawn(runtime.movable(async move {
             loop {
                 let arrival = next(&mut stream, &shared, &sender).await;
                 let is_last = arrival.is_err();

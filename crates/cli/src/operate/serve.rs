@@ -181,8 +181,7 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     // Watched before anything is opened, so that a stop signal during the start is not lost.
     let mut stop = Box::pin(stop_signal()?);
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
-    bowline_runtime::background::start(crate::scheduler::give_way, config.line.bulky_share_percent)
-        .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
+    let bulky_share = config.line.bulky_share_percent;
     let build = async {
         #[cfg(feature = "agents")]
         super::member::wait_on_standby(&config).await?;
@@ -196,6 +195,8 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
             return Ok(Exit::Done);
         }
     };
+    let started = node.line().store.background().start(crate::scheduler::give_way, bulky_share);
+    started.map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
     tokio::spawn(release_after_start());
     let engine = node.line().store.engine().name();
     let (address, version) = (node.address(), env!("CARGO_PKG_VERSION"));

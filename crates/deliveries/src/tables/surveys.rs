@@ -2,7 +2,7 @@
 //!
 //! Nothing here locks or changes a row.
 
-use bowline_store::sql::{Row, Statement, by_engine, decode, dialects, only, sql};
+use bowline_store::sql::{by_engine, decode, dialects, only, sql};
 use bowline_store::{Engine, StoreError};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
@@ -10,14 +10,6 @@ use uuid::Uuid;
 use super::QueueDepth;
 use super::queueing::COUNTED_MAX;
 use crate::{JobOwner, OwnerKind};
-
-/// Reads rows, and reports a failure of PostgreSQL to the store's breaker and metrics.
-async fn read(engine: &Engine, select: Statement) -> Result<Vec<Row>, StoreError> {
-    let Engine::Postgres(store) = engine else { return select.read(engine).await };
-    // A refusal of the breaker is counted there, and must not be counted again.
-    store.connections()?;
-    store.counted(select.read(engine).await)
-}
 
 pub(super) async fn handed(
     engine: &Engine,
@@ -29,7 +21,7 @@ pub(super) async fn handed(
     let (handed_at, job_id) = after.unwrap_or((Timestamp::from_micros(earliest), Uuid::nil()));
     let select = sql("SELECT handed_at, job_id FROM action_jobs WHERE state = 'waiting' AND handed_over
          AND handed_at < $1 AND (handed_at, job_id) > ($2, $3) ORDER BY handed_at, job_id LIMIT $4");
-    let rows = read(engine, select.bind(before).bind(handed_at).bind(job_id).bind(limit)).await?;
+    let rows = select.bind(before).bind(handed_at).bind(job_id).bind(limit).read(engine).await?;
     decode(&rows, |row| Ok((row.get("handed_at")?, row.get("job_id")?)))
 }
 
@@ -52,7 +44,7 @@ pub(super) async fn waiting(engine: &Engine) -> Result<u64, StoreError> {
         ),
         format!("SELECT {} AS jobs", counted("state = 'waiting'", "ready, due_at")),
     );
-    only(read(engine, select).await?)?.get("jobs")
+    only(select.read(engine).await?)?.get("jobs")
 }
 
 /// A tenant's own figures.
@@ -69,7 +61,7 @@ pub(super) async fn depth_of(
                  AS dead
          FROM (SELECT due_at FROM action_jobs WHERE state = 'waiting' AND tenant_id = $1 LIMIT {COUNTED_MAX}) AS own"
     ));
-    let row = only(read(engine, select.bind(tenant_id).bind(now)).await?)?;
+    let row = only(select.bind(tenant_id).bind(now).read(engine).await?)?;
     Ok(QueueDepth {
         waiting: row.get("waiting")?,
         due: row.get("due")?,
@@ -86,7 +78,7 @@ pub(super) async fn backlogs(engine: &Engine) -> Result<Vec<(TenantId, u64)>, St
             dialect.pick(" INDEXED BY action_jobs_backlog", "")
         )
     });
-    decode(&read(engine, select).await?, |row| Ok((row.get("tenant_id")?, row.get("jobs")?)))
+    decode(&select.read(engine).await?, |row| Ok((row.get("tenant_id")?, row.get("jobs")?)))
 }
 
 /// Skips from owner to owner in the index of parked jobs.
@@ -116,7 +108,7 @@ pub(super) async fn parked_owners(engine: &Engine) -> Result<Vec<JobOwner>, Stor
                  ORDER BY trigger_id, owner_kind LIMIT 1) later)
          SELECT trigger_id, owner_kind FROM owners",
     );
-    decode(&read(engine, select).await?, |row| {
+    decode(&select.read(engine).await?, |row| {
         let kind = OwnerKind::parse(&row.get::<String>("owner_kind")?);
         let kind = kind.ok_or_else(|| StoreError::damaged("invalid owner kind"))?;
         Ok(JobOwner { kind, id: row.get("trigger_id")? })

@@ -14,16 +14,16 @@ mod sessions;
 mod sso;
 mod token;
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, header};
-use bowline_runtime::{Clock, evict_if_full};
+use bowline_runtime::Clock;
 use bowline_store::{ApiKeyRecord, ChangeKind, KeyMaker, LineStore, Permission};
 use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId, Timestamp, public_tenant};
 use bowline_ves::Hash;
 use metrics::{counter, gauge};
+use quick_cache::unsync::Cache;
 use subtle::ConstantTimeEq;
 
 pub use self::cookie::PageCookie;
@@ -195,9 +195,8 @@ pub(crate) struct Authenticator {
     pub(crate) sso: Option<Arc<SsoProvider>>,
     store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
-    cache: Mutex<HashMap<Hash, Cached>>,
+    cache: Mutex<Cache<Hash, Cached>>,
     ttl: Duration,
-    entries_max: usize,
 }
 
 impl Authenticator {
@@ -225,9 +224,8 @@ impl Authenticator {
             sessions,
             store,
             clock,
-            cache: Mutex::default(),
+            cache: Mutex::new(Cache::new(config.api_keys_cached_max.max(1))),
             ttl: Duration::from_secs(config.api_key_ttl_secs),
-            entries_max: config.api_keys_cached_max.max(1),
         }
     }
 
@@ -377,7 +375,6 @@ impl Authenticator {
 
     fn remember(&self, hash: Hash, entry: Cached) {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        evict_if_full(&mut cache, self.entries_max, |cached| self.is_fresh(cached));
         cache.insert(hash, entry);
         gauge!("cache_entries", "cache" => "api_keys").set(cache.len() as f64);
     }

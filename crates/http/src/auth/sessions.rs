@@ -4,7 +4,6 @@
 //! counts for its rate limit and comes from the same addresses. The store has the sessions, so each process knows them, and none does
 //! once the person has signed out. Only while the store is unavailable a process goes by what it read last.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use bowline_runtime::Clock;
 use bowline_store::{LineStore, PageSession, SessionLimits, StoreError};
 use bowline_types::{Code, Secret, Timestamp};
 use bowline_ves::Hash;
+use quick_cache::unsync::Cache;
 
 use super::cookie::PageCookie;
 use super::keys;
@@ -59,13 +59,13 @@ pub(super) struct Sessions {
     clock: Arc<dyn Clock>,
     /// Time that a session may be unused.
     idle_max: Duration,
-    remembered: Mutex<HashMap<Hash, PageSession>>,
+    remembered: Mutex<Cache<Hash, PageSession>>,
 }
 
 impl Sessions {
     /// Sessions in this store, each of which ends after `idle_max` without a request.
     pub(super) fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, idle_max: Duration) -> Self {
-        Self { store, clock, idle_max, remembered: Mutex::default() }
+        Self { store, clock, idle_max, remembered: Mutex::new(Cache::new(REMEMBERED_MAX)) }
     }
 
     /// Begins a session with an admitted credential. Of an API key the cookie has nothing; a token or an identity is a part of it.
@@ -137,19 +137,13 @@ impl Sessions {
     fn remember(&self, session: PageSession) {
         let mut remembered = self.remembered();
         if remembered.len() >= REMEMBERED_MAX && !remembered.contains_key(&session.cookie_hash) {
-            let now = session.used_at;
-            remembered.retain(|_, known| self.is_open(known, now));
-            // If all are open, an arbitrary one is evicted: it counts again with its next request.
-            if remembered.len() >= REMEMBERED_MAX
-                && let Some(victim) = remembered.keys().next().copied()
-            {
-                remembered.remove(&victim);
-            }
+            // Ended sessions are evicted first. An evicted open one is remembered again with its next request.
+            remembered.retain(|_, known| self.is_open(known, session.used_at));
         }
         remembered.insert(session.cookie_hash, session);
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<Hash, PageSession>> {
+    fn remembered(&self) -> MutexGuard<'_, Cache<Hash, PageSession>> {
         self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -140,6 +140,10 @@ impl LineStore for TamperedStore {
         self.store.ping().await
     }
 
+    fn background(&self) -> &bowline_runtime::Background {
+        self.store.background()
+    }
+
     fn tail(&self) -> &Tail {
         if self.deaf.load(Ordering::SeqCst) { &self.silence } else { self.store.tail() }
     }

@@ -4,6 +4,7 @@
 //! append or a proof needs (event IDs, command IDs, entity versions and Merkle leaves), so neither waits for the archive.
 //! One transaction moves the boundary, indexes a segment and deletes its rows. This module does not decide what is archived.
 
+mod catalog;
 mod keys;
 mod organizations;
 pub(crate) mod postgres;
@@ -25,9 +26,9 @@ pub use self::reader::{attach, erasure_record, files, has_current_erasures, veri
 pub use self::segment::{Segment, compress};
 use crate::features::{self, Feature};
 use crate::postgres::error::refuse;
+use crate::sql::{decode, only};
 use crate::{
-    CursorRecord, Engine, Lease, Snapshot, SnapshotConnection, StoreError, StoredEvent, TxConnection,
-    reading, writing,
+    CursorRecord, Engine, Lease, Snapshot, SnapshotConnection, StoreError, StoredEvent, TxConnection, reading,
 };
 
 /// The schema version that introduced the catalog.
@@ -119,18 +120,20 @@ struct Replacement {
 
 /// Every stream in the catalog, ascending.
 pub async fn streams(engine: &Engine) -> Result<Vec<ArchivedStream>, StoreError> {
-    reading!(engine, streams())
+    decode(&catalog::select_streams(None).read(engine).await?, catalog::stream)
 }
 
 /// One stream's entry; an empty one if it has none.
 pub async fn stream(engine: &Engine, stream: StreamId) -> Result<ArchivedStream, StoreError> {
     let empty = ArchivedStream { stream, through: 0, policy: Policy::default(), source_limit: None };
-    Ok(reading!(engine, entry(stream))?.unwrap_or(empty))
+    catalog::select_streams(Some(stream)).read_one(engine).await?.as_ref().map_or(Ok(empty), catalog::stream)
 }
 
 /// The number and compressed size of a stream's finished segments.
 pub async fn totals(engine: &Engine, stream: StreamId) -> Result<(u64, u64), StoreError> {
-    reading!(engine, totals(stream))
+    let columns = "count(*) AS segments, CAST(coalesce(sum(bytes), 0) AS bigint) AS total";
+    let row = only(catalog::select_segments(stream, columns, "AND bytes > 0").read(engine).await?)?;
+    Ok((row.get("segments")?, row.get("total")?))
 }
 
 /// Replaces the policy of a stream that has events.
@@ -138,12 +141,12 @@ pub async fn set_policy(engine: &Engine, stream: StreamId, policy: Policy) -> Re
     if policy != Policy::default() {
         features::require(engine, Feature::ARCHIVE).await?;
     }
-    writing!(engine, set_policy(stream, policy))
+    catalog::set(engine, stream, "keep_secs, keep_bytes", &[policy.keep_secs, policy.keep_bytes]).await
 }
 
 /// Adds a stream to the catalog without changing its policy.
 pub async fn register(engine: &Engine, stream: StreamId) -> Result<(), StoreError> {
-    if reading!(engine, entry(stream))?.is_some() {
+    if catalog::select_streams(Some(stream)).read_one(engine).await?.is_some() {
         return Ok(());
     }
     set_policy(engine, stream, Policy::default()).await
@@ -151,12 +154,12 @@ pub async fn register(engine: &Engine, stream: StreamId) -> Result<(), StoreErro
 
 /// Sets [`ArchivedStream::source_limit`].
 pub async fn set_source_limit(engine: &Engine, stream: StreamId, limit: u64) -> Result<(), StoreError> {
-    writing!(engine, set_source_limit(stream, limit))
+    catalog::set(engine, stream, "source_limit", &[Some(limit)]).await
 }
 
 /// The follower or syncing agent that is furthest behind.
 pub async fn lowest_cursor(engine: &Engine, stream: StreamId) -> Result<Option<CursorRecord>, StoreError> {
-    reading!(engine, lowest_cursor(stream))
+    catalog::lowest_cursor(engine, stream).await
 }
 
 /// The segment that contains an event, including an unfinished upload.
@@ -165,12 +168,13 @@ pub async fn segment_at(
     stream: StreamId,
     number: u64,
 ) -> Result<Option<Segment>, StoreError> {
-    Ok(reading!(engine, segment_from(stream, number))?.filter(|segment| segment.start <= number))
+    let rows = catalog::select_segment(stream, number).read(engine).await?;
+    Ok(decode(&rows, |row| catalog::segment(stream, row))?.pop().filter(|segment| segment.start <= number))
 }
 
 /// The paths of a stream's files, including an unfinished upload.
 pub async fn file_names(engine: &Engine, stream: StreamId) -> Result<Vec<String>, StoreError> {
-    reading!(engine, file_names(stream))
+    decode(&catalog::select_segments(stream, "name", "").read(engine).await?, |row| row.get("name"))
 }
 
 /// Records a segment before its upload, so that no crash leaves a file that an erasure would miss.
@@ -179,13 +183,7 @@ pub async fn begin(engine: &Engine, lease: Lease, segment: Segment) -> Result<()
     let recorded = engine.transact(move |tx| {
         Box::pin(async move {
             tx.hold(&lease).await?;
-            match tx.connection() {
-                TxConnection::Sqlite(connection) => sqlite::begin(connection, &segment)?,
-                TxConnection::Postgres(connection) => {
-                    postgres::begin(connection, &segment).await.map_err(|e| refuse(&e))?;
-                }
-            }
-            Ok(())
+            catalog::insert_segment(segment).execute(tx).await.map(drop)
         })
     });
     recorded.await
@@ -259,12 +257,7 @@ pub async fn streams_in(snapshot: &mut dyn Snapshot) -> Result<Vec<ArchivedStrea
     if snapshot.schema_version() < ARCHIVE_SINCE {
         return Ok(Vec::new());
     }
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => file.run(|file| Ok(sqlite::streams(file)?)).await,
-        SnapshotConnection::Postgres(connection) => {
-            postgres::streams(connection).await.map_err(|e| refuse(&e))
-        }
-    }
+    decode(&catalog::select_streams(None).read_in(snapshot).await?, catalog::stream)
 }
 
 /// The segment of a snapshot that starts at `start`, with the Merkle leaves that the database has for it.
@@ -273,15 +266,19 @@ pub async fn segment_in(
     stream: StreamId,
     start: u64,
 ) -> Result<Option<(Segment, Vec<Hash>)>, StoreError> {
-    let found = match snapshot.connection() {
+    let rows = catalog::select_segment(stream, start).read_in(snapshot).await?;
+    let found = decode(&rows, |row| catalog::segment(stream, row))?.pop();
+    let Some(segment) = found.filter(|segment| segment.start == start) else { return Ok(None) };
+    let leaves = match snapshot.connection() {
         SnapshotConnection::Sqlite(file) => {
-            file.run(move |file| Ok(sqlite::segment_with_leaves(file, stream, start)?)).await?
+            let range = start..=segment.end;
+            file.run(move |file| Ok(sqlite::leaves_of(file, stream, &range)?)).await?
         }
         SnapshotConnection::Postgres(connection) => {
-            postgres::segment_with_leaves(connection, stream, start).await.map_err(|e| refuse(&e))?
+            postgres::leaves_from(connection, stream, start).await.map_err(|e| refuse(&e))?
         }
     };
-    Ok(found.filter(|(segment, _)| segment.start == start && segment.end >= start))
+    Ok(Some((segment, leaves)))
 }
 
 /// A stream's first event, if it is archived and the snapshot has a copy of its segment.
@@ -290,15 +287,7 @@ pub async fn first_event_in(
     stream: StreamId,
 ) -> Result<Option<StoredEvent>, StoreError> {
     let Some((segment, _)) = segment_in(snapshot, stream, 1).await? else { return Ok(None) };
-    let end = segment.end;
-    let copy = match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |file| Ok(sqlite::local_copy(file, stream, end)?)).await?
-        }
-        SnapshotConnection::Postgres(connection) => {
-            postgres::local_copy(connection, stream, end).await.map_err(|e| refuse(&e))?
-        }
-    };
-    let Some(file) = copy else { return Ok(None) };
+    let copy = only(catalog::select_local_copy(stream, segment.end).read_in(snapshot).await?)?;
+    let Some(file) = copy.get::<Option<Vec<u8>>>("local_copy")? else { return Ok(None) };
     Ok(segment.decode(&file)?.events.into_iter().next())
 }

@@ -6,17 +6,15 @@ use std::ops::Range;
 
 use bowline_types::{EventId, StreamId};
 use bowline_ves::{Hash, VerifiedEvent};
-use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, PgConnection, PgExecutor, Postgres, Result, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, Postgres, Result, Row as _};
 use uuid::Uuid;
 
-use super::{ArchivedStream, IndexEntry, IndexKey, Policy, Replacement, Segment};
-use crate::CursorRecord;
-use crate::entities::EntityPosition;
+use super::{IndexEntry, IndexKey, Replacement};
 use crate::events::sequencing::{Known, entity_key};
 use crate::postgres::pool::Pool;
-use crate::postgres::rows::{self, hash, optional, signed, unsigned};
+use crate::postgres::rows::{optional, signed, unsigned};
 
 /// A subquery with `event_id`, `tenant_id`, `store_id` and `sequence_number` of archived events, for lookups by ID.
 /// `LIMIT` makes the planner start from the ID instead of scanning the stream's segments.
@@ -117,128 +115,6 @@ pub(crate) async fn leaves_from(
     Ok(row.try_get::<&[u8], _>(0)?.as_chunks::<32>().0.iter().copied().map(Hash::new).collect())
 }
 
-pub(super) async fn last_entry(pool: &Pool, key: IndexKey) -> Result<Option<EntityPosition>> {
-    let sql = "SELECT sequence_number, entity_version FROM archive_keys WHERE key = $1 ORDER BY sequence_number DESC LIMIT 1";
-    let Some(row) = sqlx::query(sql).bind(key.0).fetch_optional(pool).await? else { return Ok(None) };
-    let version = unsigned(&row, "entity_version")?;
-    Ok(Some(EntityPosition { sequence_number: unsigned(&row, "sequence_number")?, version }))
-}
-
-pub(super) async fn first_entry(pool: &Pool, key: IndexKey, from: u64, version: u64) -> Result<Option<u64>> {
-    let sql = "SELECT sequence_number FROM archive_keys WHERE key = $1 AND sequence_number >= $2 AND entity_version >= $3
-               ORDER BY sequence_number LIMIT 1";
-    let row =
-        sqlx::query(sql).bind(key.0).bind(signed(from)).bind(signed(version)).fetch_optional(pool).await?;
-    row.map(|row| unsigned(&row, "sequence_number")).transpose()
-}
-
-pub(super) async fn streams(executor: impl PgExecutor<'_>) -> Result<Vec<ArchivedStream>> {
-    let select = sqlx::query("SELECT * FROM archive_streams ORDER BY tenant_id, store_id");
-    select.fetch_all(executor).await?.iter().map(stream_row).collect()
-}
-
-pub(super) async fn entry(pool: &Pool, stream: StreamId) -> Result<Option<ArchivedStream>> {
-    let select = query(format!("SELECT * FROM archive_streams WHERE {OF_STREAM}"), stream);
-    select.fetch_optional(pool).await?.as_ref().map(stream_row).transpose()
-}
-
-fn stream_row(row: &PgRow) -> Result<ArchivedStream> {
-    Ok(ArchivedStream {
-        stream: rows::stream(row)?,
-        through: unsigned(row, "archived_through")?,
-        policy: Policy { keep_secs: optional(row, "keep_secs")?, keep_bytes: optional(row, "keep_bytes")? },
-        source_limit: optional(row, "source_limit")?,
-    })
-}
-
-pub(super) async fn totals(pool: &Pool, stream: StreamId) -> Result<(u64, u64)> {
-    let sql = format!(
-        "SELECT count(*), coalesce(sum(bytes), 0)::bigint AS bytes FROM archive_segments WHERE {OF_STREAM} AND bytes > 0"
-    );
-    let row = query(sql, stream).fetch_one(pool).await?;
-    Ok((unsigned(&row, "count")?, unsigned(&row, "bytes")?))
-}
-
-pub(super) async fn file_names(pool: &Pool, stream: StreamId) -> Result<Vec<String>> {
-    let select = query(format!("SELECT name FROM archive_segments WHERE {OF_STREAM}"), stream);
-    select.fetch_all(pool).await?.iter().map(|row| row.try_get(0)).collect()
-}
-
-pub(super) async fn set_policy(
-    connection: &mut PgConnection,
-    stream: StreamId,
-    policy: Policy,
-) -> Result<()> {
-    let sql =
-        "INSERT INTO archive_streams (tenant_id, store_id, keep_secs, keep_bytes) VALUES ($1, $2, $3, $4)
-               ON CONFLICT (tenant_id, store_id) DO UPDATE SET keep_secs = $3, keep_bytes = $4";
-    let insert = query(sql, stream).bind(policy.keep_secs.map(signed)).bind(policy.keep_bytes.map(signed));
-    insert.execute(connection).await.map(drop)
-}
-
-pub(super) async fn set_source_limit(
-    connection: &mut PgConnection,
-    stream: StreamId,
-    limit: u64,
-) -> Result<()> {
-    let sql = "INSERT INTO archive_streams (tenant_id, store_id, source_limit) VALUES ($1, $2, $3)
-               ON CONFLICT (tenant_id, store_id) DO UPDATE SET source_limit = $3";
-    query(sql, stream).bind(signed(limit)).execute(connection).await.map(drop)
-}
-
-pub(super) async fn lowest_cursor(pool: &Pool, stream: StreamId) -> Result<Option<CursorRecord>> {
-    let sql = format!(
-        "SELECT sequence_number, 'follower ' || follower AS name FROM follower_cursors WHERE {OF_STREAM}
-         UNION ALL SELECT sequence_number, 'agent ' || agent_id FROM agent_cursors WHERE {OF_STREAM} ORDER BY 1 LIMIT 1"
-    );
-    let Some(row) = query(sql, stream).fetch_optional(pool).await? else { return Ok(None) };
-    Ok(Some(CursorRecord {
-        follower: row.try_get("name")?,
-        stream,
-        sequence_number: unsigned(&row, "sequence_number")?,
-    }))
-}
-
-pub(super) async fn segment_from(
-    executor: impl PgExecutor<'_>,
-    stream: StreamId,
-    number: u64,
-) -> Result<Option<Segment>> {
-    let sql = format!(
-        "SELECT sequence_start, sequence_end, name, digest, entity_versions FROM archive_segments
-         WHERE {OF_STREAM} AND sequence_end >= $3 ORDER BY sequence_end LIMIT 1"
-    );
-    let Some(row) = query(sql, stream).bind(signed(number)).fetch_optional(executor).await? else {
-        return Ok(None);
-    };
-    Ok(Some(Segment {
-        stream,
-        start: unsigned(&row, "sequence_start")?,
-        end: unsigned(&row, "sequence_end")?,
-        name: row.try_get("name")?,
-        digest: hash(&row, "digest")?,
-        entity_versions: row.try_get("entity_versions")?,
-    }))
-}
-
-pub(super) async fn segment_with_leaves(
-    connection: &mut PgConnection,
-    stream: StreamId,
-    start: u64,
-) -> Result<Option<(Segment, Vec<Hash>)>> {
-    let Some(segment) = segment_from(&mut *connection, stream, start).await? else { return Ok(None) };
-    Ok(Some((segment, leaves_from(connection, stream, start).await?)))
-}
-
-pub(super) async fn local_copy(
-    executor: impl PgExecutor<'_>,
-    stream: StreamId,
-    end: u64,
-) -> Result<Option<Vec<u8>>> {
-    let sql = format!("SELECT local_copy FROM archive_segments WHERE {OF_STREAM} AND sequence_end = $3");
-    query(sql, stream).bind(signed(end)).fetch_one(executor).await?.try_get(0)
-}
-
 pub(super) async fn missing_entries(
     pool: &Pool,
     stream: StreamId,
@@ -256,20 +132,6 @@ pub(super) async fn missing_entries(
         ids.iter().map(|(id, number)| (id.uuid(), signed(*number))).unzip();
     let select = bind_index(query(sql, stream).bind(ids).bind(numbers), index);
     unsigned(&select.fetch_one(pool).await?, "missing")
-}
-
-pub(super) async fn begin(connection: &mut PgConnection, segment: &Segment) -> Result<()> {
-    let sql = "INSERT INTO archive_segments AS s (tenant_id, store_id, sequence_start, sequence_end, name, digest, entity_versions)
-               VALUES ($1, $2, $3, $4, $5, $6, $7)
-               ON CONFLICT (tenant_id, store_id, sequence_end) DO UPDATE SET digest = $6 WHERE s.bytes = 0";
-    let insert =
-        query(sql, segment.stream).bind(signed(segment.start)).bind(signed(segment.end)).bind(&segment.name);
-    insert
-        .bind(&segment.digest.as_bytes()[..])
-        .bind(&segment.entity_versions)
-        .execute(connection)
-        .await
-        .map(drop)
 }
 
 /// Returns the number of events that were deleted and indexed.

@@ -12,9 +12,10 @@ use bowline_types::{StreamId, TenantId};
 use bowline_ves::{AgentPublicKey, Hash, TrustedKeys, verify_export};
 
 use super::segment::{Contents, decompress};
-use super::{ArchiveFiles, IndexKey, Segment, VerifiedSegment, postgres, segment_at, sqlite};
+use super::{ArchiveFiles, IndexKey, Segment, VerifiedSegment, catalog, segment_at};
 use crate::entities::{Entity, EntityPosition};
-use crate::{Engine, KeyStore as _, Page, ReadQuery, StoreError, StoredEvent, erasures, reading};
+use crate::sql::only;
+use crate::{Engine, KeyStore as _, Page, ReadQuery, StoreError, StoredEvent, erasures};
 
 /// Decoded segments in memory, each typically 4 MiB.
 const CACHED_SEGMENTS_MAX: usize = 8;
@@ -174,7 +175,7 @@ pub(crate) async fn page(engine: &Engine, query: ReadQuery, mut through: u64) ->
             }
         } else {
             let candidate = match key {
-                Some(key) => reading!(engine, first_entry(key, from, 0))?,
+                Some(key) => catalog::first_entry(engine, key, from, 0).await?,
                 None => Some(from),
             };
             let Some(number) = candidate else {
@@ -216,7 +217,7 @@ pub(crate) async fn entity_latest(
     entity: &Entity,
 ) -> Result<Option<EntityPosition>, StoreError> {
     let key = IndexKey::entity(entity.stream, &entity.entity_type, &entity.entity_id);
-    reading!(engine, last_entry(key))
+    catalog::last_entry(engine, key).await
 }
 
 /// The entity's archived event of that version.
@@ -226,7 +227,7 @@ pub(crate) async fn entity_at(
     version: u64,
 ) -> Result<Option<EntityPosition>, StoreError> {
     let key = IndexKey::entity(entity.stream, &entity.entity_type, &entity.entity_id);
-    let Some(number) = reading!(engine, first_entry(key, 0, version))? else { return Ok(None) };
+    let Some(number) = catalog::first_entry(engine, key, 0, version).await? else { return Ok(None) };
     let (_, contents) = load(engine, entity.stream, number).await?;
     let found = contents.events.iter().find(|event| {
         (event.entity_version, &event.envelope.entity_type, &event.envelope.entity_id)
@@ -283,7 +284,8 @@ async fn load(
         return Ok((segment, contents));
     }
     let loading = async {
-        let (file, _permit) = match reading!(engine, local_copy(stream, end))? {
+        let copy = only(catalog::select_local_copy(stream, end).read(engine).await?)?;
+        let (file, _permit) = match copy.get::<Option<Vec<u8>>>("local_copy")? {
             Some(file) => (file, None),
             None => {
                 let permit = reader.loads.acquire(stream.tenant_id).await;

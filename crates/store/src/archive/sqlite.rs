@@ -2,19 +2,16 @@
 //!
 //! Event IDs and Merkle leaves have their own tables here, so they stay where they are when the events' rows are deleted.
 
+use std::ops::RangeInclusive;
+
 use bowline_types::{EventId, StreamId};
 use bowline_ves::Hash;
-use rusqlite::{Connection, OptionalExtension as _, Result, Row};
-use uuid::Uuid;
+use rusqlite::{Connection, OptionalExtension as _, Result};
 
-use super::{ArchivedStream, IndexEntry, IndexKey, Policy, Replacement, Segment};
-use crate::CursorRecord;
+use super::{IndexEntry, IndexKey, Replacement};
 use crate::entities::EntityPosition;
 use crate::events::sqlite::leaves;
-use crate::sqlite::rows::{fixed, hash, optional, position, signed, stream_columns, stream_no, unsigned};
-
-const STREAMS: &str = "SELECT tenant_id, store_id, archived_through, keep_secs, keep_bytes, source_limit
-    FROM archive_streams CROSS JOIN streams USING (stream_no)";
+use crate::sqlite::rows::{position, signed, stream_no, unsigned};
 
 /// The last archived event of the stream with that number; 0 if there is none.
 pub(crate) fn through(connection: &Connection, number: i64) -> Result<u64> {
@@ -37,118 +34,13 @@ pub(crate) fn last_entry(connection: &Connection, key: IndexKey) -> Result<Optio
         .optional()
 }
 
-pub(super) fn first_entry(
-    connection: &Connection,
-    key: IndexKey,
-    from: u64,
-    version: u64,
-) -> Result<Option<u64>> {
-    connection
-        .prepare_cached(
-            "SELECT sequence_number FROM archive_keys WHERE key = ?1 AND sequence_number >= ?2 AND entity_version >= ?3
-             ORDER BY sequence_number LIMIT 1",
-        )?
-        .query_row((key.0.as_bytes(), signed(from), signed(version)), |row| unsigned(row, 0))
-        .optional()
-}
-
-pub(super) fn streams(connection: &Connection) -> Result<Vec<ArchivedStream>> {
-    connection.prepare_cached(&format!("{STREAMS} ORDER BY 1, 2"))?.query_map((), stream_row)?.collect()
-}
-
-pub(super) fn entry(connection: &Connection, stream: StreamId) -> Result<Option<ArchivedStream>> {
-    let mut select = connection.prepare_cached(&format!("{STREAMS} WHERE stream_no = ?1"))?;
-    select.query_row([stream_no(connection, stream)?], stream_row).optional()
-}
-
-fn stream_row(row: &Row<'_>) -> Result<ArchivedStream> {
-    Ok(ArchivedStream {
-        stream: stream_columns(row, 0)?,
-        through: unsigned(row, 2)?,
-        policy: Policy { keep_secs: optional(row, 3)?, keep_bytes: optional(row, 4)? },
-        source_limit: optional(row, 5)?,
-    })
-}
-
-pub(super) fn totals(connection: &Connection, stream: StreamId) -> Result<(u64, u64)> {
-    connection.query_row(
-        "SELECT count(*), coalesce(sum(bytes), 0) FROM archive_segments WHERE stream_no = ?1 AND bytes > 0",
-        [stream_no(connection, stream)?],
-        |row| Ok((unsigned(row, 0)?, unsigned(row, 1)?)),
-    )
-}
-
-pub(super) fn file_names(connection: &Connection, stream: StreamId) -> Result<Vec<String>> {
-    let mut select = connection.prepare("SELECT name FROM archive_segments WHERE stream_no = ?1")?;
-    select.query_map([stream_no(connection, stream)?], |row| row.get(0))?.collect()
-}
-
-pub(super) fn set_policy(connection: &Connection, stream: StreamId, policy: Policy) -> Result<()> {
-    let sql = "INSERT INTO archive_streams (stream_no, keep_secs, keep_bytes) VALUES (?1, ?2, ?3)
-               ON CONFLICT DO UPDATE SET keep_secs = ?2, keep_bytes = ?3";
-    let values = (existing(connection, stream)?, policy.keep_secs.map(signed), policy.keep_bytes.map(signed));
-    connection.execute(sql, values).map(drop)
-}
-
-pub(super) fn set_source_limit(connection: &Connection, stream: StreamId, limit: u64) -> Result<()> {
-    let sql = "INSERT INTO archive_streams (stream_no, source_limit) VALUES (?1, ?2)
-               ON CONFLICT DO UPDATE SET source_limit = ?2";
-    connection.execute(sql, (existing(connection, stream)?, signed(limit))).map(drop)
-}
-
-pub(super) fn lowest_cursor(connection: &Connection, stream: StreamId) -> Result<Option<CursorRecord>> {
-    let sql = "SELECT sequence_number, follower, NULL FROM follower_cursors WHERE stream_no = ?1
-               UNION ALL SELECT sequence_number, NULL, agent_id FROM agent_cursors WHERE tenant_id = ?2 AND store_id = ?3
-               ORDER BY 1 LIMIT 1";
-    let values = (stream_no(connection, stream)?, stream.tenant_id.as_bytes(), stream.store_id.as_bytes());
-    let cursor = |row: &Row<'_>| {
-        let follower = match row.get::<_, Option<String>>(1)? {
-            Some(name) => format!("follower {name}"),
-            None => format!("agent {}", Uuid::from_bytes(fixed(row, 2)?)),
-        };
-        Ok(CursorRecord { follower, stream, sequence_number: unsigned(row, 0)? })
-    };
-    connection.query_row(sql, values, cursor).optional()
-}
-
-pub(super) fn segment_from(
+pub(super) fn leaves_of(
     connection: &Connection,
     stream: StreamId,
-    number: u64,
-) -> Result<Option<Segment>> {
-    connection
-        .prepare_cached(
-            "SELECT sequence_start, sequence_end, name, digest, entity_versions FROM archive_segments
-             WHERE stream_no = ?1 AND sequence_end >= ?2 ORDER BY sequence_end LIMIT 1",
-        )?
-        .query_row((stream_no(connection, stream)?, signed(number)), |row| {
-            let (start, end) = (unsigned(row, 0)?, unsigned(row, 1)?);
-            Ok(Segment {
-                stream,
-                start,
-                end,
-                name: row.get(2)?,
-                digest: hash(row, 3)?,
-                entity_versions: row.get(4)?,
-            })
-        })
-        .optional()
-}
-
-pub(super) fn segment_with_leaves(
-    connection: &Connection,
-    stream: StreamId,
-    start: u64,
-) -> Result<Option<(Segment, Vec<Hash>)>> {
-    let Some(segment) = segment_from(connection, stream, start)? else { return Ok(None) };
-    let runs =
-        leaves::runs(connection, &leaves::TABLES, existing(connection, stream)?, &(start..=segment.end))?;
-    Ok(Some((segment, runs.into_iter().flat_map(|run| run.leaves).collect())))
-}
-
-pub(super) fn local_copy(connection: &Connection, stream: StreamId, end: u64) -> Result<Option<Vec<u8>>> {
-    let sql = "SELECT local_copy FROM archive_segments WHERE stream_no = ?1 AND sequence_end = ?2";
-    connection.query_row(sql, (existing(connection, stream)?, signed(end)), |row| row.get(0))
+    range: &RangeInclusive<u64>,
+) -> Result<Vec<Hash>> {
+    let runs = leaves::runs(connection, &leaves::TABLES, existing(connection, stream)?, range)?;
+    Ok(runs.into_iter().flat_map(|run| run.leaves).collect())
 }
 
 pub(super) fn missing_entries(
@@ -175,21 +67,6 @@ pub(super) fn missing_entries(
         ))?);
     }
     Ok(missing)
-}
-
-pub(super) fn begin(connection: &Connection, segment: &Segment) -> Result<()> {
-    let sql = "INSERT INTO archive_segments (stream_no, sequence_end, sequence_start, name, digest, entity_versions)
-               VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT DO UPDATE SET digest = ?5 WHERE bytes = 0";
-    let Segment { stream, start, end, name, digest, entity_versions } = segment;
-    let values = (
-        existing(connection, *stream)?,
-        signed(*end),
-        signed(*start),
-        name,
-        digest.as_bytes(),
-        entity_versions,
-    );
-    connection.execute(sql, values).map(drop)
 }
 
 /// Returns the number of deleted events.

@@ -5,6 +5,7 @@
 
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
+mod tables;
 
 use std::fmt::Debug;
 

@@ -1,12 +1,21 @@
 //! Legal holds. A damaged hold is an error, never an absent one.
+//!
+//! On PostgreSQL, an advisory lock per tenant orders holds and requests.
 
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Entity, HOLD_CHANGES, postgres, sqlite};
+use super::{Entity, HOLD_CHANGES};
 use crate::features::{self, Feature};
-use crate::{Engine, StoreError, reading, writing};
+use crate::sql::{Dialect, Failure, Row, Statement, decode, sql};
+use crate::{Engine, StoreError, Tx};
+
+/// The first half of the advisory lock's key; the second is the tenant's hash.
+const HOLDS_LOCK: i32 = i32::from_be_bytes(*b"hold");
+
+const HOLDS: &str = "SELECT details FROM legal_holds WHERE tenant_id = $1";
+const RECORD_RELEASE: &str = "INSERT INTO released_holds VALUES ($1, $2, $3) ON CONFLICT DO NOTHING";
 
 /// The maximum number of legal holds per tenant.
 pub const HOLDS_MAX: i64 = 1_000;
@@ -55,8 +64,7 @@ impl Hold {
 
 /// A tenant's holds, oldest first.
 pub async fn holds(engine: &Engine, tenant_id: TenantId) -> Result<Vec<Hold>, StoreError> {
-    let rows = reading!(engine, holds(tenant_id))?;
-    decode(&rows)
+    oldest_first(&sql(HOLDS).bind(tenant_id).read(engine).await?)
 }
 
 /// Places a hold; `false` if the tenant has [`HOLDS_MAX`]. Once it returns, no request that the hold covers is accepted.
@@ -64,30 +72,69 @@ pub async fn place_hold(engine: &Engine, hold: &Hold) -> Result<bool, StoreError
     let json = serde_json::to_string(hold).map_err(|error| StoreError::Internal(error.to_string()))?;
     let (stream, id) = (hold.stream, hold.id);
     features::require(engine, Feature::ERASURE).await?;
-    writing!(engine, place_hold(stream, id, &json), HOLD_CHANGES)
+    let insert = sql("INSERT INTO legal_holds (tenant_id, store_id, hold_id, details)
+         SELECT $1, $2, $3, $4 WHERE (SELECT count(*) FROM legal_holds WHERE tenant_id = $1) < $5");
+    change(engine, stream, vec![insert.bind_stream(stream).bind(id).bind(json).bind(HOLDS_MAX)]).await
 }
 
 /// Releases a hold; `false` if the stream has none with that ID.
 pub async fn release_hold(engine: &Engine, stream: StreamId, id: Uuid) -> Result<bool, StoreError> {
-    writing!(engine, release_hold(stream, id), HOLD_CHANGES)
+    let steps =
+        ["DELETE FROM legal_holds WHERE tenant_id = $1 AND store_id = $2 AND hold_id = $3", RECORD_RELEASE];
+    change(engine, stream, steps.map(|text| sql(text).bind_stream(stream).bind(id)).into()).await
 }
 
 /// Places a hold that a restore has lost, unless it exists or was released. The tenant's limit does not apply.
 pub async fn reinstate_hold(engine: &Engine, hold: &Hold) -> Result<(), StoreError> {
     let (stream, id, json) = (hold.stream, hold.id, serde_json::json!(hold).to_string());
     features::record(engine, Feature::ERASURE).await?;
-    writing!(engine, reinstate_hold(stream, id, &json), HOLD_CHANGES)
+    let insert = sql("INSERT INTO legal_holds SELECT $1, $2, $3, $4
+         WHERE NOT EXISTS (SELECT 1 FROM released_holds WHERE hold_id = $3) ON CONFLICT DO NOTHING");
+    change(engine, stream, vec![insert.bind_stream(stream).bind(id).bind(json)]).await.map(drop)
 }
 
 /// Repeats a release that a restore has lost, even if it has lost the hold too.
 pub async fn reinstate_release(engine: &Engine, stream: StreamId, id: Uuid) -> Result<(), StoreError> {
     release_hold(engine, stream, id).await?;
-    writing!(engine, record_release(stream, id), HOLD_CHANGES)
+    sql(RECORD_RELEASE).bind_stream(stream).bind(id).change_raising(engine, HOLD_CHANGES).await.map(drop)
 }
 
-pub(super) fn decode(rows: &[String]) -> Result<Vec<Hold>, StoreError> {
-    let decoded: Result<Vec<Hold>, _> = rows.iter().map(|json| serde_json::from_str(json)).collect();
-    let mut holds = decoded.map_err(|error| StoreError::damaged(format!("a legal hold: {error}")))?;
+/// A tenant's holds, which stay as they are until the transaction ends.
+pub(super) async fn locked(tx: &mut Tx<'_>, tenant_id: TenantId) -> Result<Vec<Hold>, Failure> {
+    lock(tx, tenant_id).await?;
+    Ok(oldest_first(&sql(HOLDS).bind(tenant_id).query(tx).await?)?)
+}
+
+/// Runs the statements under the tenant's lock, until one changes no row. Returns whether the first changed one.
+async fn change(engine: &Engine, stream: StreamId, steps: Vec<Statement>) -> Result<bool, StoreError> {
+    let changed = engine.transact(move |tx| {
+        Box::pin(async move {
+            tx.raise(HOLD_CHANGES);
+            lock(tx, stream.tenant_id).await?;
+            for (done, step) in steps.into_iter().enumerate() {
+                if step.execute(tx).await? == 0 {
+                    return Ok(done > 0);
+                }
+            }
+            Ok(true)
+        })
+    });
+    changed.await
+}
+
+async fn lock(tx: &mut Tx<'_>, tenant_id: TenantId) -> Result<(), Failure> {
+    if tx.dialect() == Dialect::Postgres {
+        let lock = sql("SELECT pg_advisory_xact_lock($1::integer, hashtext($2::text))");
+        lock.bind(HOLDS_LOCK).bind(tenant_id).execute(tx).await?;
+    }
+    Ok(())
+}
+
+fn oldest_first(rows: &[Row]) -> Result<Vec<Hold>, StoreError> {
+    let mut holds = decode(rows, |row| {
+        serde_json::from_str::<Hold>(&row.get::<String>("details")?)
+            .map_err(|error| StoreError::damaged(format!("a legal hold: {error}")))
+    })?;
     holds.sort_by_key(|hold| (hold.placed_at, hold.id));
     Ok(holds)
 }

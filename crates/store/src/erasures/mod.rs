@@ -1,12 +1,12 @@
 //! Erased payloads, the requests that name them, and the legal holds that block those requests.
 //!
 //! A payload is removed in the transaction that stores its erasure event as a record. A transaction that copies payloads calls
-//! [`fence`] first, so its copies are either committed before that removal or not made.
+//! [`fence`] first, so its copies are either committed before that removal or not made. On PostgreSQL, the fence's
+//! `FOR KEY SHARE` locks `erased_events` in `ROW SHARE` mode even if no row matches, which conflicts with a removal's
+//! `EXCLUSIVE` mode. Plain reads and backups conflict with neither.
 
 mod holds;
-pub(crate) mod postgres;
 mod requests;
-pub(crate) mod sqlite;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -19,11 +19,9 @@ pub use self::holds::{
     HOLDS_MAX, Hold, Subject, holds, place_hold, reinstate_hold, reinstate_release, release_hold,
 };
 pub use self::requests::{Request, SaveOutcome, Stage, pending, reinstate, request, requests, save};
-use crate::postgres::error::refuse;
-use crate::sqlite::pool::Failure;
-use crate::{
-    ChangeKind, Engine, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection, reading, writing,
-};
+use crate::payloads::ERASED;
+use crate::sql::{Dialect, Failure, Row, Statement, by_engine, dialects, only, sql};
+use crate::{ChangeKind, Engine, Snapshot, StoreError, Tx};
 
 /// Raised when a hold is placed or released.
 pub const HOLD_CHANGES: ChangeKind = ChangeKind::new("legal_holds");
@@ -59,13 +57,12 @@ pub async fn records(
     stream: StreamId,
     range: RangeInclusive<u64>,
 ) -> Result<BTreeMap<u64, String>, StoreError> {
-    reading!(engine, records(stream, range, i64::MAX))
+    select_records(stream, range, i64::MAX).read(engine).await?.iter().map(record).collect()
 }
 
 /// Whether a payload in the range has been erased.
 pub async fn any(engine: &Engine, stream: StreamId, range: RangeInclusive<u64>) -> Result<bool, StoreError> {
-    let first = reading!(engine, records(stream, range, 1))?;
-    Ok(!first.is_empty())
+    Ok(select_records(stream, range, 1).read_one(engine).await?.is_some())
 }
 
 /// [`records`] in a snapshot, whose schema may predate erasures.
@@ -74,24 +71,53 @@ pub async fn records_in(
     stream: StreamId,
     range: RangeInclusive<u64>,
 ) -> Result<BTreeMap<u64, String>, StoreError> {
-    match snapshot.connection() {
-        SnapshotConnection::Sqlite(file) => {
-            file.run(move |connection| Ok(sqlite::records_in(connection, stream, range)?)).await
-        }
-        SnapshotConnection::Postgres(connection) => {
-            postgres::records_in(connection, stream, range).await.map_err(|error| refuse(&error))
-        }
+    let table = dialects(
+        "SELECT 1 FROM sqlite_schema WHERE name = 'erased_events'",
+        "SELECT 1 WHERE to_regclass('erased_events') IS NOT NULL",
+    );
+    if table.read_in(snapshot).await?.is_empty() {
+        return Ok(BTreeMap::new());
     }
+    select_records(stream, range, i64::MAX).read_in(snapshot).await?.iter().map(record).collect()
 }
 
 /// The random ID that [`save`] reserved for an event's erasure event. All requests that name the event share it.
 pub async fn erasure_event_id(engine: &Engine, stream: StreamId, number: u64) -> Result<EventId, StoreError> {
-    reading!(engine, erasure_event_id(stream, number))
+    let select = sql(
+        "SELECT erasure_event_id FROM erased_events WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = $3",
+    );
+    only(select.bind_stream(stream).bind(number).read(engine).await?)?.get("erasure_event_id")
 }
 
 /// Removes payloads, deletes their dead letters and stores their records, atomically. It is idempotent.
 pub async fn remove(engine: &Engine, stream: StreamId, removals: Vec<Removal>) -> Result<(), StoreError> {
-    writing!(engine, remove(stream, &removals))
+    let blank = dialects(
+        "UPDATE erased_events SET record = $4 WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = $3;
+         UPDATE ves_events SET payload = $5 WHERE position = (
+             SELECT (stream_no << 40) | sequence_number FROM streams JOIN erased_events USING (tenant_id, store_id)
+             WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = $3)",
+        "WITH recorded AS (
+             UPDATE erased_events SET record = ($4::text[])[array_position($3::bigint[], sequence_number)]
+             WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = ANY($3) RETURNING sequence_number)
+         UPDATE ves_events SET payload = $5
+         WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = ANY(ARRAY(SELECT sequence_number FROM recorded))",
+    );
+    let blank = blank.bind_stream(stream).bind_each(removals.iter().map(|removal| removal.sequence_number));
+    let blank = blank.bind_each(removals.iter().map(|removal| &removal.record)).bind(ERASED);
+    let letters = letters_deletion(stream, removals.iter().map(|removal| removal.event_id).collect());
+    let removed = engine.transact(move |tx| {
+        Box::pin(async move {
+            if tx.dialect() == Dialect::Postgres {
+                // Trigger matching queues behind this lock, so a frozen process must neither hold it nor make it wait for long.
+                sql("SET LOCAL lock_timeout = '2s'").execute(tx).await?;
+                sql("SET LOCAL idle_in_transaction_session_timeout = '5s'").execute(tx).await?;
+                sql("LOCK TABLE erased_events IN EXCLUSIVE MODE").execute(tx).await?;
+            }
+            blank.execute(tx).await?;
+            letters.execute(tx).await.map(drop)
+        })
+    });
+    removed.await
 }
 
 /// Returns those of the events that are erased, and delays further removals until the transaction ends.
@@ -100,12 +126,21 @@ pub async fn fence(tx: &mut Tx<'_>, events: &BTreeSet<EventKey>) -> Result<BTree
     if events.is_empty() {
         return Ok(BTreeSet::new());
     }
-    Ok(match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::fence(connection, events)?,
-        TxConnection::Postgres(connection) => {
-            postgres::fence(connection, events).await.map_err(|error| refuse(&error))?
-        }
-    })
+    let select = by_engine(|dialect| {
+        let condition = dialect.pick("$1 AND tenant_id = $2 AND store_id = $3", "ANY($1) FOR KEY SHARE");
+        format!(
+            "SELECT tenant_id, store_id, event_id FROM erased_events WHERE record IS NOT NULL AND event_id = {condition}"
+        )
+    });
+    let select = select
+        .bind_each(events.iter().map(|(_, event_id)| *event_id))
+        .bind_each(events.iter().map(|(stream, _)| stream.tenant_id))
+        .bind_each(events.iter().map(|(stream, _)| stream.store_id));
+    let mut erased = BTreeSet::new();
+    for row in select.query(tx).await? {
+        erased.extend(events.get(&(row.stream()?, row.get("event_id")?)));
+    }
+    Ok(erased)
 }
 
 /// The IDs of an entity's events that were rejected and kept as dead letters.
@@ -116,9 +151,12 @@ pub async fn rejected_events(
 ) -> Result<Vec<EventId>, StoreError> {
     let (mut found, mut from) = (Vec::new(), Some(Uuid::nil()));
     while let Some(first) = from {
-        let page = reading!(engine, rejected_events(stream, first))?;
-        from = page.last().and_then(|(id, _)| id.as_u128().checked_add(1)).map(Uuid::from_u128);
-        for (id, envelope) in page {
+        let select = sql("SELECT event_id, payload FROM dead_letter_events
+             WHERE tenant_id = $1 AND store_id = $2 AND event_id >= $3 AND follower = '' ORDER BY event_id LIMIT 32");
+        from = None;
+        for row in select.bind_stream(stream).bind(first).read(engine).await? {
+            let (id, envelope): (Uuid, String) = (row.get("event_id")?, row.get("payload")?);
+            from = id.as_u128().checked_add(1).map(Uuid::from_u128);
             // Parsed here, because PostgreSQL's JSON functions reject some valid payloads.
             let named: Entity = serde_json::from_str(&envelope)
                 .map_err(|_| StoreError::damaged(format!("the dead letter of event {id}")))?;
@@ -136,5 +174,20 @@ pub async fn delete_letters(
     stream: StreamId,
     events: Vec<EventId>,
 ) -> Result<(), StoreError> {
-    writing!(engine, delete_letters(stream, &events))
+    letters_deletion(stream, events).change(engine).await.map(drop)
+}
+
+fn letters_deletion(stream: StreamId, events: Vec<EventId>) -> Statement {
+    let delete = "DELETE FROM dead_letter_events WHERE tenant_id = $1 AND store_id = $2 AND event_id";
+    by_engine(|dialect| format!("{delete} = {}", dialect.any(3))).bind_stream(stream).bind_each(events)
+}
+
+fn select_records(stream: StreamId, range: RangeInclusive<u64>, limit: i64) -> Statement {
+    let select = sql("SELECT sequence_number, record FROM erased_events
+         WHERE tenant_id = $1 AND store_id = $2 AND sequence_number BETWEEN $3 AND $4 AND record IS NOT NULL LIMIT $5");
+    select.bind_stream(stream).bind(*range.start()).bind(*range.end()).bind(limit)
+}
+
+fn record(row: &Row) -> Result<(u64, String), StoreError> {
+    Ok((row.get("sequence_number")?, row.get("record")?))
 }

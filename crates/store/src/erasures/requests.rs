@@ -2,15 +2,15 @@
 //!
 //! Several processes may work on one request. Its revision lets only one of them record each step.
 
-use bowline_types::{StreamId, Timestamp};
+use bowline_types::{EventId, StreamId, Timestamp};
 use uuid::Uuid;
 
-use super::holds::decode;
-use super::{Hold, REQUEST_CHANGES, Subject, postgres, sqlite};
+use super::{Hold, REQUEST_CHANGES, Subject, holds};
 use crate::features::{self, Feature};
-use crate::postgres::error::refuse;
-use crate::sqlite::pool::Failure;
-use crate::{Engine, StoreError, Tx, TxConnection, reading, writing};
+use crate::sql::{Failure, Row, by_engine, decode, sql};
+use crate::{Engine, StoreError, Tx};
+
+const COLUMNS: &str = "tenant_id, store_id, request_id, requested_at, stage, revision, details";
 
 /// An accepted request.
 #[derive(Debug, Clone)]
@@ -81,12 +81,17 @@ pub async fn save(engine: &Engine, request: Request, added: Vec<Subject>) -> Res
 /// Inserts a request that a restore has lost. It has passed the legal hold check once, and later holds do not stop it.
 pub async fn reinstate(engine: &Engine, request: Request, subjects: Vec<Subject>) -> Result<(), StoreError> {
     features::record(engine, Feature::ERASURE).await?;
-    writing!(engine, save(&request, &subjects), REQUEST_CHANGES).map(drop)
+    let saved = engine.transact(move |tx| {
+        tx.raise(REQUEST_CHANGES);
+        Box::pin(async move { upsert(tx, &request, &subjects).await })
+    });
+    saved.await.map(drop)
 }
 
 /// The request with that ID.
 pub async fn request(engine: &Engine, id: Uuid) -> Result<Option<Request>, StoreError> {
-    reading!(engine, request(id))
+    let select = sql(format!("SELECT {COLUMNS} FROM erasure_requests WHERE request_id = $1"));
+    select.bind(id).read_one(engine).await?.as_ref().map(record).transpose()
 }
 
 /// A page of a stream's requests, oldest first.
@@ -96,34 +101,69 @@ pub async fn requests(
     limit: usize,
     offset: u64,
 ) -> Result<Vec<Request>, StoreError> {
-    reading!(engine, requests(stream, limit, offset))
+    let select = sql(format!(
+        "SELECT {COLUMNS} FROM erasure_requests WHERE tenant_id = $1 AND store_id = $2
+         ORDER BY requested_at, request_id LIMIT $3 OFFSET $4"
+    ));
+    decode(&select.bind_stream(stream).bind(limit).bind(offset).read(engine).await?, record)
 }
 
 /// The incomplete requests of all tenants, oldest first.
 pub async fn pending(engine: &Engine) -> Result<Vec<(Uuid, Stage)>, StoreError> {
-    let rows = reading!(engine, pending())?;
-    Ok(rows.into_iter().map(|(id, stage)| (id, Stage::stored(&stage))).collect())
+    let select =
+        sql("SELECT request_id, stage FROM erasure_requests WHERE stage <> 'complete' ORDER BY requested_at");
+    decode(&select.read(engine).await?, |row| {
+        Ok((row.get("request_id")?, Stage::stored(&row.get::<String>("stage")?)))
+    })
 }
 
 async fn write(tx: &mut Tx<'_>, request: &Request, added: &[Subject]) -> Result<SaveOutcome, Failure> {
-    let tenant_id = request.stream.tenant_id;
-    let holds = match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::holds(connection, tenant_id)?,
-        TxConnection::Postgres(connection) => {
-            postgres::locked_holds(connection, tenant_id).await.map_err(|error| refuse(&error))?
-        }
-    };
-    if let Some(hold) = decode(&holds)?.into_iter().find(|hold| hold.covers(added)) {
+    let holds = holds::locked(tx, request.stream.tenant_id).await?;
+    if let Some(hold) = holds.into_iter().find(|hold| hold.covers(added)) {
         return Ok(SaveOutcome::Held(Box::new(hold)));
     }
-    let is_saved = match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::save(connection, request, added)?,
-        TxConnection::Postgres(connection) => {
-            postgres::save(connection, request, added).await.map_err(|error| refuse(&error))?
-        }
-    };
+    let is_saved = upsert(tx, request, added).await?;
     if is_saved && !added.is_empty() {
         tx.raise(REQUEST_CHANGES);
     }
     Ok(if is_saved { SaveOutcome::Saved } else { SaveOutcome::Superseded })
+}
+
+async fn upsert(tx: &mut Tx<'_>, request: &Request, added: &[Subject]) -> Result<bool, Failure> {
+    let upsert = sql(format!(
+        "INSERT INTO erasure_requests AS r ({COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6 + 1, $7)
+         ON CONFLICT (request_id) DO UPDATE SET stage = $5, revision = $6 + 1, details = $7 WHERE r.revision = $6"
+    ));
+    let Request { id, stream, requested_at, stage, revision, details } = request;
+    let upsert = upsert.bind_stream(*stream).bind(*id).bind(*requested_at).bind(stage.as_str());
+    if upsert.bind(*revision).bind(details).execute(tx).await? == 0 {
+        return Ok(false);
+    }
+    let events: Vec<_> =
+        added.iter().filter_map(|subject| Some((subject.stream.store_id, subject.event?))).collect();
+    let reserve = by_engine(|dialect| {
+        let columns = "store_id, sequence_number, event_id, erasure_event_id";
+        let events = dialect.lists(2, columns);
+        format!(
+            "INSERT INTO erased_events (tenant_id, {columns}) SELECT $1, k.* FROM {events} WHERE true ON CONFLICT DO NOTHING"
+        )
+    });
+    let reserve = reserve
+        .bind(stream.tenant_id)
+        .bind_each(events.iter().map(|(store_id, _)| *store_id))
+        .bind_each(events.iter().map(|(_, (_, number))| *number))
+        .bind_each(events.iter().map(|(_, (event_id, _))| *event_id))
+        .bind_each(events.iter().map(|_| EventId::random()));
+    reserve.execute(tx).await.map(|_| true)
+}
+
+fn record(row: &Row) -> Result<Request, StoreError> {
+    Ok(Request {
+        id: row.get("request_id")?,
+        stream: row.stream()?,
+        requested_at: row.get("requested_at")?,
+        stage: Stage::stored(&row.get::<String>("stage")?),
+        revision: row.get("revision")?,
+        details: row.get("details")?,
+    })
 }

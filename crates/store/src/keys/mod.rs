@@ -4,11 +4,14 @@
 //! Every change that makes a cached copy wrong MUST raise the epoch of its kind in its own transaction.
 //! Registering a key raises none, since caches don't remember that a key is missing.
 
+pub(crate) mod agents;
+mod api;
 pub(crate) mod changes;
 pub(crate) mod ends;
-pub(crate) mod postgres;
+mod mirror;
 pub(crate) mod records;
-pub(crate) mod sqlite;
+pub(crate) mod sequencers;
+mod store;
 
 use std::fmt::Debug;
 

@@ -3,9 +3,9 @@
 //! Letters are the operators' working list and no part of the line: they come and go, and none is ever needed to
 //! read or prove an event.
 
-pub(crate) mod postgres;
+mod keeping;
 pub(crate) mod records;
-pub(crate) mod sqlite;
+mod tables;
 
 use std::fmt::Debug;
 

@@ -428,9 +428,3 @@ impl LetterScope {
         }
     }
 }
-
-/// The comma-separated ids of a filter's stores as SQLite writes them; empty for all.
-pub(crate) fn store_list(filter: &LetterFilter) -> String {
-    let hex = |id: &StoreId| id.uuid().simple().to_string().to_uppercase();
-    filter.store_ids.iter().map(hex).collect::<Vec<_>>().join(",")
-}

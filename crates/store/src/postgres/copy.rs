@@ -13,7 +13,7 @@ use super::MIGRATION_LOCK;
 use super::catalog::{ObjectKind, present, table_names};
 use super::error::{refuse, refuse_commit};
 use crate::keys::ends::KeyEnds;
-use crate::keys::postgres::ends::carry_key_ends;
+use crate::keys::ends::postgres::carry_key_ends;
 use crate::migrations::{Migration, Schema};
 use crate::snapshot::postgres::{PostgresSnapshot, connect};
 use crate::{Snapshot, StoreError};

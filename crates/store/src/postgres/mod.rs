@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use bowline_runtime::Background;
 use bowline_types::StreamId;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgPool};
@@ -121,6 +122,7 @@ pub struct PostgresStore {
     /// Whether this is the view of [`Self::bypassing_gate`].
     is_bypass: bool,
     pub(crate) tail: Tail,
+    background: Background,
     pub(crate) changes: Changes,
     guard: Guard,
     pub(crate) schema: Schema,
@@ -253,6 +255,7 @@ impl PostgresStore {
             continuity,
             is_bypass: false,
             tail,
+            background: Background::default(),
             changes,
             guard,
             schema,
@@ -400,6 +403,10 @@ impl LineStore for PostgresStore {
 
     fn network_allowance(&self) -> Duration {
         self.sessions.network_allowance()
+    }
+
+    fn background(&self) -> &Background {
+        &self.background
     }
 
     fn tail(&self) -> &Tail {

@@ -4,8 +4,7 @@
 //! One row a source: a new request takes the place of the one before it. What is found is appended as any step of a source,
 //! so nothing here changes an event.
 
-pub(crate) mod postgres;
-pub(crate) mod sqlite;
+mod tables;
 
 use std::fmt::Debug;
 use std::ops::Range;

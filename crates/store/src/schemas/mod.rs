@@ -3,9 +3,8 @@
 //! Every change that makes a cached schema wrong raises the epoch of [`crate::ChangeKind::SCHEMAS`] in its own
 //! transaction.
 
-pub(crate) mod postgres;
 pub(crate) mod records;
-pub(crate) mod sqlite;
+mod tables;
 
 use std::fmt::Debug;
 

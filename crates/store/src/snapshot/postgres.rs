@@ -13,7 +13,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 
 use crate::archive::postgres::event_ids;
-use crate::keys::postgres::sequencer_key_row;
+use crate::keys::sequencers;
 use crate::migrations::{CORRECTIONS_SINCE, Schema};
 use crate::postgres::applied_versions;
 use crate::postgres::error::refuse;
@@ -26,6 +26,7 @@ use crate::snapshot::{
     CommitmentTrace, EngineProblem, EntityBreak, EventTrace, RepeatedId, Snapshot, SnapshotConnection,
     StreamTrace, Unreadable,
 };
+use crate::sql::{decode, sql};
 use crate::{CursorRecord, SequencerKeyRecord, SourceTrace, StoreError, sources};
 
 /// What a connection needs whose statements run as long as they have to.
@@ -290,11 +291,7 @@ impl Snapshot for PostgresSnapshot {
     }
 
     async fn sequencer_keys(&mut self) -> Result<Vec<SequencerKeyRecord>, StoreError> {
-        let rows = sqlx::query("SELECT * FROM sequencer_keys ORDER BY key_version")
-            .fetch_all(&mut self.connection)
-            .await
-            .map_err(|e| refuse(&e))?;
-        rows.iter().map(sequencer_key_row).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))
+        decode(&sql(sequencers::ALL).read_in(self).await?, sequencers::record)
     }
 }
 

@@ -15,12 +15,13 @@ use uuid::Uuid;
 
 use crate::diagnostics::sqlite::damage;
 use crate::events::sqlite::{ids, leaves};
-use crate::keys::sqlite as keys;
+use crate::keys::sequencers;
 use crate::migrations::{CORRECTIONS_SINCE, Schema, TILES_SINCE};
 use crate::snapshot::{
     CommitmentTrace, EngineProblem, EntityBreak, EventTrace, RepeatedId, Snapshot, SnapshotConnection,
     StreamTrace, Unreadable,
 };
+use crate::sql::{decode, sql};
 use crate::sqlite::pool::{Failure, refuse};
 use crate::sqlite::rows::{
     AFTER_MARKS, COMMITMENT_COLUMNS, COMMITMENT_MARKS, EVENT_COLUMNS, Fixed, commitment, fixed, hash,
@@ -242,7 +243,7 @@ impl Snapshot for SqliteSnapshot {
     }
 
     async fn sequencer_keys(&mut self) -> Result<Vec<SequencerKeyRecord>, StoreError> {
-        self.run(keys::sequencer_keys).await
+        decode(&sql(sequencers::ALL).read_in(self).await?, sequencers::record)
     }
 }
 

@@ -4,6 +4,7 @@
 //! kind of chain. It lies here and in no subsystem because a step is the line's own append with a checkpoint in the same
 //! transaction, and because several subsystems are sources.
 
+mod checkpoints;
 pub(crate) mod postgres;
 pub(crate) mod records;
 pub(crate) mod sqlite;

@@ -10,18 +10,19 @@ use std::time::Instant;
 use async_trait::async_trait;
 use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
-use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
+use sqlx::{PgConnection, PgPool, Row as _};
 
+use super::checkpoints;
 use crate::continuity::Mark;
 use crate::events::postgres::append::Append;
 use crate::events::sequencing::Source;
 use crate::metrics::record_append;
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
-use crate::postgres::rows::{corrupt, hash, moment, signed, stream, unsigned};
+use crate::postgres::rows::{hash, signed, stream, unsigned};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
 use crate::sources::times::note_in_postgres;
+use crate::sql::OnEngine as _;
 use crate::{
     ChangeKind, SourceAdvance, SourceBlock, SourceCheckpoint, SourceStore, StoreError, VerifiedBatch,
 };
@@ -53,34 +54,15 @@ impl SourceStore for PostgresStore {
     }
 
     async fn source_checkpoint(&self, source: &SourceName) -> Result<Option<SourceCheckpoint>, StoreError> {
-        let sql = format!("{CHECKPOINTS} WHERE s.name = $1");
-        let found = sqlx::query(AssertSqlSafe(sql)).bind(source.as_str()).fetch_optional(self.pool()?).await;
-        let found = found.and_then(|row| row.as_ref().map(checkpoint_row).transpose());
-        self.counted(found.map_err(|e| refuse(&e)))
+        checkpoints::get(&self.database(), source).await
     }
 
     async fn source_checkpoints(&self) -> Result<Vec<SourceCheckpoint>, StoreError> {
-        let sql = format!("{CHECKPOINTS} ORDER BY s.name COLLATE \"C\"");
-        let found = sqlx::query(AssertSqlSafe(sql)).fetch_all(self.pool()?).await;
-        let found = found.and_then(|rows| rows.iter().map(checkpoint_row).collect());
-        self.counted(found.map_err(|e| refuse(&e)))
+        checkpoints::list(&self.database()).await
     }
 
     async fn source_blocks(&self, source: &SourceName) -> Result<Vec<SourceBlock>, StoreError> {
-        let found =
-            sqlx::query("SELECT height, hash, head FROM source_blocks WHERE name = $1 ORDER BY height DESC")
-                .bind(source.as_str())
-                .fetch_all(self.pool()?)
-                .await;
-        let block = |row: &PgRow| {
-            Ok(SourceBlock {
-                height: unsigned(row, "height")?,
-                hash: hash(row, "hash")?,
-                head: unsigned(row, "head")?,
-            })
-        };
-        let found = found.and_then(|rows| rows.iter().map(block).collect());
-        self.counted(found.map_err(|e| refuse(&e)))
+        checkpoints::blocks(&self.database(), source).await
     }
 }
 
@@ -116,30 +98,6 @@ pub(crate) async fn traces(connection: &mut PgConnection) -> sqlx::Result<Vec<So
         traces.push(SourceTrace { source, stream: stream.transpose()?, tip: tip.transpose()?, blocks });
     }
     Ok(traces)
-}
-
-/// The columns that [`checkpoint_row`] reads.
-const CHECKPOINTS: &str =
-    "SELECT s.name, s.tenant_id, s.store_id, s.generation, s.updated_at, s.height, s.hash, b.head FROM sources s
-     LEFT JOIN source_blocks b ON b.name = s.name AND b.height = s.height";
-
-fn checkpoint_row(row: &PgRow) -> sqlx::Result<SourceCheckpoint> {
-    let has_block = row.try_get::<Option<i64>, _>("height")?.is_some();
-    let block = has_block.then(|| {
-        Ok::<_, sqlx::Error>(SourceBlock {
-            height: unsigned(row, "height")?,
-            hash: hash(row, "hash")?,
-            head: unsigned(row, "head")?,
-        })
-    });
-    let name: &str = row.try_get("name")?;
-    Ok(SourceCheckpoint {
-        source: name.parse().map_err(|_| corrupt("name", "invalid source name"))?,
-        stream: stream(row)?,
-        block: block.transpose()?,
-        generation: unsigned(row, "generation")?,
-        updated_at: moment(row, "updated_at")?,
-    })
 }
 
 async fn append_step(pool: &PgPool, advance: &SourceAdvance, append: &Append) -> Result<u64, StoreError> {

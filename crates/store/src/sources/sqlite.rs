@@ -8,15 +8,17 @@ use std::time::Instant;
 use async_trait::async_trait;
 use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::SequencerSigner;
-use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
+use rusqlite::{Connection, Row, Transaction, TransactionBehavior};
 
+use super::checkpoints;
 use crate::continuity::{Gate, Mark};
 use crate::events::sqlite::append::{append_within, commit};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
 use crate::sources::times::note_in_sqlite;
+use crate::sql::OnEngine as _;
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::Failure;
-use crate::sqlite::rows::{hash, moment, sequence_of, signed, stream_columns, stream_no, unsigned};
+use crate::sqlite::rows::{sequence_of, signed, stream_columns, stream_no, unsigned};
 use crate::{
     Changes, SourceAdvance, SourceBlock, SourceCheckpoint, SourceStore, StoreError, VerifiedBatch, metrics,
 };
@@ -46,33 +48,15 @@ impl SourceStore for SqliteStore {
     }
 
     async fn source_checkpoint(&self, source: &SourceName) -> Result<Option<SourceCheckpoint>, StoreError> {
-        let source = source.clone();
-        self.with_reader(move |connection| Ok(checkpoint(connection, &source)?)).await
+        checkpoints::get(&self.database(), source).await
     }
 
     async fn source_checkpoints(&self) -> Result<Vec<SourceCheckpoint>, StoreError> {
-        let all = format!("{CHECKPOINTS} ORDER BY s.name");
-        self.with_reader(move |connection| {
-            let mut statement = connection.prepare_cached(&all)?;
-            let found = statement.query_map((), checkpoint_row)?.collect::<rusqlite::Result<_>>()?;
-            Ok(found)
-        })
-        .await
+        checkpoints::list(&self.database()).await
     }
 
     async fn source_blocks(&self, source: &SourceName) -> Result<Vec<SourceBlock>, StoreError> {
-        let source = source.clone();
-        self.with_reader(move |connection| {
-            let mut statement = connection.prepare_cached(
-                "SELECT height, hash, head FROM source_blocks WHERE name = ?1 ORDER BY height DESC",
-            )?;
-            let block = |row: &Row<'_>| {
-                Ok(SourceBlock { height: unsigned(row, 0)?, hash: hash(row, 1)?, head: unsigned(row, 2)? })
-            };
-            let found = statement.query_map([source.as_str()], block)?.collect::<rusqlite::Result<_>>()?;
-            Ok(found)
-        })
-        .await
+        checkpoints::blocks(&self.database(), source).await
     }
 }
 
@@ -113,43 +97,6 @@ pub(crate) fn traces(connection: &Connection) -> Result<Vec<SourceTrace>, Failur
     Ok(traces)
 }
 
-/// The columns that [`checkpoint_row`] reads, in its order.
-const CHECKPOINTS: &str =
-    "SELECT s.name, s.tenant_id, s.store_id, s.generation, s.updated_at, s.height, s.hash, b.head FROM sources s
-     LEFT JOIN source_blocks b ON b.name = s.name AND b.height = s.height";
-
-fn checkpoint(connection: &Connection, source: &SourceName) -> rusqlite::Result<Option<SourceCheckpoint>> {
-    connection
-        .prepare_cached(&format!("{CHECKPOINTS} WHERE s.name = ?1"))?
-        .query_row([source.as_str()], checkpoint_row)
-        .optional()
-}
-
-fn checkpoint_row(row: &Row<'_>) -> rusqlite::Result<SourceCheckpoint> {
-    let has_block = row.get_ref(5)? != rusqlite::types::ValueRef::Null;
-    let block = has_block.then(|| {
-        Ok::<_, rusqlite::Error>(SourceBlock {
-            height: unsigned(row, 5)?,
-            hash: hash(row, 6)?,
-            head: unsigned(row, 7)?,
-        })
-    });
-    Ok(SourceCheckpoint {
-        source: source_name(row, 0)?,
-        stream: stream_columns(row, 1)?,
-        block: block.transpose()?,
-        generation: unsigned(row, 3)?,
-        updated_at: moment(row, 4)?,
-    })
-}
-
-fn source_name(row: &Row<'_>, column: usize) -> rusqlite::Result<SourceName> {
-    let text: String = row.get(column)?;
-    let wrong =
-        |e| rusqlite::Error::FromSqlConversionFailure(column, rusqlite::types::Type::Text, Box::new(e));
-    text.parse().map_err(wrong)
-}
-
 fn append_step(
     connection: &mut Connection,
     (heard, gate): (&Changes, &Gate),
@@ -159,7 +106,8 @@ fn append_step(
     now: Timestamp,
 ) -> Result<u64, Failure> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let stored = checkpoint(&transaction, &advance.source)?;
+    let stored = checkpoints::select(&advance.source).on_sqlite(&transaction)?;
+    let stored = stored.first().map(checkpoints::record).transpose()?;
     let at = stored.map_or((0, None), |stored| (stored.generation, stored.block.map(|b| (b.height, b.hash))));
     if at != advance.expected {
         return Err(StoreError::SourceMoved(advance.source.clone()).into());

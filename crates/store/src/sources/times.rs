@@ -5,10 +5,10 @@
 //! afterwards. A source without a clock of its own has no row.
 
 use bowline_types::StreamId;
-use rusqlite::{Connection, OptionalExtension as _};
+use rusqlite::Connection;
 use sqlx::PgConnection;
 
-use crate::postgres::error::refuse;
+use crate::sql::sql;
 use crate::{Engine, StoreError};
 
 /// The effect of a step on the time up to which everything that happened on its source is on the stream.
@@ -73,27 +73,6 @@ pub(super) async fn note_in_postgres(
 /// # Errors
 /// The store's.
 pub async fn source_time(engine: &Engine, stream: StreamId) -> Result<Option<i64>, StoreError> {
-    match engine {
-        Engine::Sqlite(store) => {
-            store
-                .with_reader(move |connection| {
-                    let (tenant_id, store_id) = (stream.tenant_id, stream.store_id);
-                    Ok(connection
-                        .prepare_cached(
-                            "SELECT read_to FROM source_times WHERE tenant_id = ?1 AND store_id = ?2",
-                        )?
-                        .query_row((tenant_id.as_bytes(), store_id.as_bytes()), |row| row.get(0))
-                        .optional()?)
-                })
-                .await
-        }
-        Engine::Postgres(store) => {
-            let read =
-                sqlx::query_scalar("SELECT read_to FROM source_times WHERE tenant_id = $1 AND store_id = $2")
-                    .bind(stream.tenant_id.uuid())
-                    .bind(stream.store_id.uuid());
-            let read = read.fetch_optional(store.pool()?).await;
-            store.counted(read.map_err(|error| refuse(&error)))
-        }
-    }
+    let select = sql("SELECT read_to FROM source_times WHERE tenant_id = $1 AND store_id = $2");
+    select.bind_stream(stream).read_one(engine).await?.map(|row| row.get("read_to")).transpose()
 }

@@ -1,21 +1,27 @@
 //! Statements that run on both engines: bound parameters in, rows with named columns out.
 //!
-//! A statement has one text, or one per engine where their SQL differs. Parameters are written `$1`, `$2` in both. This module
-//! builds no SQL and knows no table.
+//! A statement has one text, or one per engine where their SQL differs. Parameters are written `$1`, `$2` in both. SQLite has
+//! no `WITH` that writes, so its text may be several statements, each ending its line with `;`. The last one gives the result.
 
+mod dialect;
 mod parameter;
 mod row;
 
 use std::borrow::Cow;
+use std::fmt::Debug;
 
 use bowline_types::StreamId;
 use sqlx::{AssertSqlSafe, PgConnection, PgExecutor};
 
+pub use self::dialect::Dialect;
 pub use self::parameter::{Parameter, ToParameter};
 pub use self::row::{Cell, FromCell, Row, only};
-use crate::postgres::error::refuse;
+use crate::postgres::error::{refuse, refuse_commit};
 pub use crate::sqlite::pool::Failure;
-use crate::{Diagnostics, Engine, Reader, Snapshot, SnapshotConnection, StoreError, Tx, TxConnection};
+use crate::{
+    ChangeKind, Diagnostics, Engine, PostgresStore, Reader, Snapshot, SnapshotConnection, SqliteStore,
+    StoreError, Tx, TxConnection,
+};
 
 /// A statement with its parameters.
 #[derive(Debug, Clone)]
@@ -42,19 +48,21 @@ pub fn by_engine(text: impl Fn(Dialect) -> String) -> Statement {
     dialects(text(Dialect::Sqlite), text(Dialect::Postgres))
 }
 
-/// The engine that a text is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// SQLite.
-    Sqlite,
-    /// PostgreSQL.
-    Postgres,
+/// A store that implements the line's traits through an engine.
+pub trait OnEngine: Debug + Send + Sync + 'static {
+    /// Its engine.
+    fn database(&self) -> Engine;
 }
 
-impl Dialect {
-    /// This engine's fragment.
-    pub fn pick<T>(self, sqlite: T, postgres: T) -> T {
-        if self == Self::Sqlite { sqlite } else { postgres }
+impl OnEngine for SqliteStore {
+    fn database(&self) -> Engine {
+        Engine::Sqlite(self.clone())
+    }
+}
+
+impl OnEngine for PostgresStore {
+    fn database(&self) -> Engine {
+        Engine::Postgres(self.clone())
     }
 }
 
@@ -88,6 +96,14 @@ impl Statement {
         self
     }
 
+    /// Adds a list as the next parameter. PostgreSQL gets an array. SQLite runs the statement once for each position of the lists,
+    /// which MUST have the same length, and joins the results. See [`Dialect::lists`] and [`Dialect::any`].
+    pub fn bind_each<T: ToParameter>(mut self, values: impl IntoIterator<Item = T>) -> Self {
+        let values = values.into_iter().map(T::to_parameter).collect();
+        self.parameters.push(Parameter::Each(Box::new(T::NULL), values));
+        self
+    }
+
     /// Adds a stream's tenant and store as the next two parameters.
     pub fn bind_stream(self, stream: StreamId) -> Self {
         self.bind(stream.tenant_id).bind(stream.store_id)
@@ -99,7 +115,7 @@ impl Statement {
             Engine::Sqlite(store) => {
                 store.with_reader(move |connection| Ok(self.on_sqlite(connection)?)).await
             }
-            Engine::Postgres(store) => self.on_postgres(store.connections()?).await,
+            Engine::Postgres(store) => store.counted(self.on_postgres(store.connections()?).await),
         }
     }
 
@@ -118,6 +134,22 @@ impl Statement {
         engine.transact(move |tx| Box::pin(self.execute(tx))).await
     }
 
+    /// [`Self::change`], which also raises an epoch.
+    pub async fn change_raising(self, engine: &Engine, kind: ChangeKind) -> Result<u64, StoreError> {
+        let changed = engine.transact(move |tx| {
+            tx.raise(kind);
+            Box::pin(self.execute(tx))
+        });
+        changed.await
+    }
+
+    /// [`Self::write`] in one round trip. If the connection breaks at any point, the outcome is unknown.
+    pub async fn autocommit(self, engine: &Engine) -> Result<Vec<Row>, StoreError> {
+        let Engine::Postgres(store) = engine else { return self.write(engine).await };
+        let rows = self.fetch(store.connections()?).await;
+        store.counted(rows.map_err(|error| refuse_commit(&error)))
+    }
+
     /// Runs the statement in a transaction, and returns its rows.
     pub async fn query(self, tx: &mut Tx<'_>) -> Result<Vec<Row>, Failure> {
         Ok(match tx.connection() {
@@ -134,9 +166,9 @@ impl Statement {
     /// Runs the statement in a transaction, and returns the number of rows that it changed.
     pub async fn execute(self, tx: &mut Tx<'_>) -> Result<u64, Failure> {
         Ok(match tx.connection() {
-            TxConnection::Sqlite(connection) => self.on_sqlite(connection).map(|_| connection.changes())?,
+            TxConnection::Sqlite(connection) => self.run_on_sqlite(connection)?.1,
             TxConnection::Postgres(connection) => {
-                let query = self.into_postgres().execute(connection);
+                let query = self.into_postgres().map_err(|error| refuse(&error))?.execute(connection);
                 query.await.map_err(|error| refuse(&error))?.rows_affected()
             }
         })
@@ -160,24 +192,42 @@ impl Statement {
         }
     }
 
-    fn on_sqlite(self, connection: &rusqlite::Connection) -> rusqlite::Result<Vec<Row>> {
-        let mut statement = connection.prepare_cached(&numbered(&self.sqlite))?;
-        // SQLite rejects parameters beyond the last one that its text uses.
-        let count = statement.parameter_count();
-        let values = self.parameters.into_iter().take(count).map(Parameter::into_sqlite);
-        row::from_sqlite(statement.query(rusqlite::params_from_iter(values))?)
+    pub(crate) fn on_sqlite(self, connection: &rusqlite::Connection) -> rusqlite::Result<Vec<Row>> {
+        Ok(self.run_on_sqlite(connection)?.0)
     }
 
-    async fn on_postgres<'e, E: PgExecutor<'e>>(self, executor: E) -> Result<Vec<Row>, StoreError> {
-        let rows = self.into_postgres().fetch_all(executor).await;
-        rows.and_then(|rows| row::from_postgres(&rows)).map_err(|error| refuse(&error))
+    /// Returns the rows, and the number of changed rows if the statement writes.
+    fn run_on_sqlite(self, connection: &rusqlite::Connection) -> rusqlite::Result<(Vec<Row>, u64)> {
+        let runs = parameter::sqlite_runs(self.parameters);
+        let mut result = (Vec::new(), 0);
+        for text in self.sqlite.split(";\n") {
+            let mut statement = connection.prepare_cached(&numbered(text))?;
+            // SQLite rejects parameters beyond the last one that its text uses.
+            let count = statement.parameter_count();
+            result = (Vec::new(), 0);
+            for values in &runs {
+                let rows = statement.query(rusqlite::params_from_iter(values.iter().take(count)))?;
+                result.0.extend(row::from_sqlite(rows)?);
+                result.1 += connection.changes();
+            }
+        }
+        Ok(result)
     }
 
-    fn into_postgres(self) -> parameter::PgQuery {
-        let text = self.postgres.unwrap_or(self.sqlite).into_owned();
-        self.parameters
-            .into_iter()
-            .fold(sqlx::query(AssertSqlSafe(text)), |query, value| value.bind_to(query))
+    pub(crate) async fn on_postgres<'e, E: PgExecutor<'e>>(
+        self,
+        executor: E,
+    ) -> Result<Vec<Row>, StoreError> {
+        self.fetch(executor).await.map_err(|error| refuse(&error))
+    }
+
+    async fn fetch<'e, E: PgExecutor<'e>>(self, executor: E) -> sqlx::Result<Vec<Row>> {
+        row::from_postgres(&self.into_postgres()?.fetch_all(executor).await?)
+    }
+
+    fn into_postgres(self) -> sqlx::Result<parameter::PgQuery> {
+        let query = sqlx::query(AssertSqlSafe(self.postgres.unwrap_or(self.sqlite).into_owned()));
+        self.parameters.into_iter().try_fold(query, |query, value| value.bind_to(query))
     }
 }
 

@@ -34,6 +34,8 @@ pub enum Parameter {
     Texts(Option<Vec<String>>),
     /// `bigint[]`. SQLite reads it like `Texts`.
     Integers(Option<Vec<i64>>),
+    /// The null of a type, and the values of that type that `bind_each` was given.
+    Each(Box<Self>, Vec<Self>),
 }
 
 /// A value that can be bound.
@@ -87,8 +89,26 @@ impl<T: ToParameter> ToParameter for Option<T> {
     }
 }
 
+/// The values for each run of a statement: one run, or one for each position of the lists.
+pub(super) fn sqlite_runs(parameters: Vec<Parameter>) -> Vec<Vec<Value>> {
+    let length = parameters.iter().find_map(|parameter| match parameter {
+        Parameter::Each(_, values) => Some(values.len()),
+        _ => None,
+    });
+    let mut runs = vec![Vec::new(); length.unwrap_or(1)];
+    for parameter in parameters {
+        let values: Vec<Value> = match parameter {
+            Parameter::Each(_, values) => values.into_iter().map(Parameter::into_sqlite).collect(),
+            value => vec![value.into_sqlite(); runs.len()],
+        };
+        // A run that lacks a value fails.
+        runs.iter_mut().zip(values).for_each(|(run, value)| run.push(value));
+    }
+    runs
+}
+
 impl Parameter {
-    pub(super) fn into_sqlite(self) -> Value {
+    fn into_sqlite(self) -> Value {
         let json = |items: Vec<String>| serde_json::Value::from(items).to_string();
         match self {
             Self::Bool(value) => value.into(),
@@ -105,11 +125,17 @@ impl Parameter {
             Self::Integers(numbers) => {
                 numbers.map(|numbers| serde_json::Value::from(numbers).to_string()).into()
             }
+            Self::Each(null, _) => null.into_sqlite(),
         }
     }
 
-    pub(super) fn bind_to(self, query: PgQuery) -> PgQuery {
-        match self {
+    pub(super) fn bind_to(self, query: PgQuery) -> sqlx::Result<PgQuery> {
+        macro_rules! array {
+            ($variant:ident, $values:expr) => {
+                $values.into_iter().map(|value| if let Self::$variant(value) = value { value } else { None })
+            };
+        }
+        Ok(match self {
             Self::Bool(value) => query.bind(value),
             Self::Integer(value) => query.bind(value),
             Self::Real(value) => query.bind(value),
@@ -120,6 +146,15 @@ impl Parameter {
             Self::Uuids(ids) => query.bind(ids),
             Self::Texts(texts) => query.bind(texts),
             Self::Integers(numbers) => query.bind(numbers),
-        }
+            Self::Each(null, values) => match *null {
+                Self::Integer(_) => query.bind(array!(Integer, values).collect::<Vec<_>>()),
+                Self::Text(_) => query.bind(array!(Text, values).collect::<Vec<_>>()),
+                Self::Bytes(_) => query.bind(array!(Bytes, values).collect::<Vec<_>>()),
+                Self::Uuid(_) => query.bind(array!(Uuid, values).collect::<Vec<_>>()),
+                other => {
+                    return Err(sqlx::Error::Encode(format!("no list of {other:?} can be bound").into()));
+                }
+            },
+        })
     }
 }

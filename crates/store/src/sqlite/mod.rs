@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_runtime::Background;
 use rusqlite::Connection;
 
 use self::execution::Execution;
@@ -286,6 +287,10 @@ impl LineStore for SqliteStore {
 
     fn changes(&self) -> &Changes {
         &self.changes
+    }
+
+    fn background(&self) -> &Background {
+        &self.writer.background
     }
 
     fn gate(&self) -> Option<&WriteGate> {

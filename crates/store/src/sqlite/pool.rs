@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
-use bowline_runtime::background;
+use bowline_runtime::{Background, background};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use metrics::gauge;
@@ -141,6 +141,7 @@ type Work = Box<dyn FnOnce(&mut WriteConnection) + Send>;
 pub(crate) struct Writer {
     queue: mpsc::Sender<Message>,
     gate: WriteGate,
+    pub(super) background: Background,
     /// The background has one write in the queue at a time, so another write mostly waits for one of them at most.
     background_turn: Arc<Semaphore>,
 }
@@ -169,7 +170,12 @@ impl Writer {
             }
             Execution::Tasks(latency) => drop(tokio::spawn(writing.serve_in_task(latency))),
         }
-        Ok(Self { queue, gate, background_turn: Arc::new(Semaphore::new(1)) })
+        Ok(Self {
+            queue,
+            gate,
+            background: Background::default(),
+            background_turn: Arc::new(Semaphore::new(1)),
+        })
     }
 
     /// Runs `work` after all that was handed over before it.
@@ -194,12 +200,12 @@ impl Writer {
             false => None,
         };
         let (reply, answer) = oneshot::channel();
-        let gate = self.gate.clone();
+        let (gate, bulky) = (self.gate.clone(), is_bulky.then(|| self.background.clone()));
         let work: Work = Box::new(move |connection| {
             let began = Instant::now();
             let result = connection.writable().and_then(|open| contained(open, work).map_err(refuse_write));
-            if is_bulky {
-                background::note_bulky_write(began.elapsed());
+            if let Some(background) = bulky {
+                background.note_bulky_write(began.elapsed());
             }
             if let Err(StoreError::Full(problem)) = &result
                 && gate.set(Room::Full)
@@ -220,7 +226,7 @@ impl Writer {
     /// The background's next turn, which begins after its rest.
     async fn background_turn(&self) -> Option<OwnedSemaphorePermit> {
         let turn = Arc::clone(&self.background_turn).acquire_owned().await.ok();
-        background::rested().await;
+        self.background.rested().await;
         turn
     }
 

@@ -128,13 +128,13 @@ fn a_read_whose_caller_has_gone_is_interrupted() {
 fn reads_of_the_background_leave_connections_to_others() {
     run(Engine::Sqlite, |database| async move {
         let (store, _) = SqliteStore::open(SqliteConfig { readers: 2, ..database.file() }).await.unwrap();
-        background::start(|| {}, 5).unwrap();
+        store.background().start(|| {}, 5).unwrap();
         let (asked, mut have_asked) = tokio::sync::mpsc::unbounded_channel();
         let (mut releases, mut reads) = (Vec::new(), Vec::new());
         for _ in 0..3 {
             let (store, asked, (release, released)) = (store.clone(), asked.clone(), channel::<()>());
             releases.push(release);
-            reads.push(tokio::spawn(background::movable(async move {
+            reads.push(tokio::spawn(store.background().clone().movable(async move {
                 background::move_task(true).await;
                 let mut read = Box::pin(store.with_reader(move |_| Ok(released.recv().is_err())));
                 assert!((&mut read).now_or_never().is_none());

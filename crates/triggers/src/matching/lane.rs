@@ -199,7 +199,8 @@ impl Lane {
 
     /// Goes on in the background while the stream's organization is bulky, and in the foreground otherwise.
     async fn move_with_tenant(&self) {
-        background::move_task(self.line_of().is_some_and(background::is_bulky)).await;
+        let is_bulky = |tenant_id| self.context.store.background().is_bulky(tenant_id);
+        background::move_task(self.line_of().is_some_and(is_bulky)).await;
     }
 
     pub(super) async fn take_turn(&mut self) {

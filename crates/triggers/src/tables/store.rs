@@ -40,16 +40,6 @@ pub(super) async fn next_revision(tx: &mut Tx<'_>) -> Result<u64, Failure> {
 #[derive(Debug, Clone)]
 pub(super) struct Triggers(pub(super) Engine);
 
-impl Triggers {
-    /// Counts a failed read on PostgreSQL, where it may start a probe of the database. Transactions count their own.
-    fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        match &self.0 {
-            Engine::Sqlite(_) => result,
-            Engine::Postgres(store) => store.counted(result),
-        }
-    }
-}
-
 #[async_trait]
 impl TriggerStore for Triggers {
     fn changes(&self) -> &Changes {
@@ -123,11 +113,11 @@ impl TriggerStore for Triggers {
     }
 
     async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
-        self.counted(watches::crowded(&self.0, triggers).await)
+        watches::crowded(&self.0, triggers).await
     }
 
     async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
-        self.counted(watches::next(&self.0, stream).await)
+        watches::next(&self.0, stream).await
     }
 
     async fn ended_watches(
@@ -137,7 +127,7 @@ impl TriggerStore for Triggers {
         but: Vec<TenantId>,
         limit: usize,
     ) -> Result<Vec<Watch>, StoreError> {
-        self.counted(watches::ended(&self.0, stream, before, but, limit).await)
+        watches::ended(&self.0, stream, before, but, limit).await
     }
 
     async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
@@ -153,7 +143,7 @@ impl TriggerStore for Triggers {
     }
 
     async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {
-        self.counted(apart::behind(&self.0, stream).await)
+        apart::behind(&self.0, stream).await
     }
 
     async fn leave_behind(
@@ -190,7 +180,7 @@ impl TriggerStore for Triggers {
         stream: StreamId,
         event_id: EventId,
     ) -> Result<Option<ProcessedEvent>, StoreError> {
-        self.counted(matches::processed(&self.0, stream, event_id).await)
+        matches::processed(&self.0, stream, event_id).await
     }
 
     async fn forget_processed(&self, before: Timestamp, limit: u64) -> Result<u64, StoreError> {

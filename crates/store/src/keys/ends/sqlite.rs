@@ -8,12 +8,12 @@ use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
 
+use crate::keys::agents;
 use crate::keys::ends::{EndedKeys, KeyEnds};
-use crate::keys::sqlite::{AGENT_KEY_COLUMNS, agent_key, agent_key_row, insert_agent_key};
 use crate::snapshot::sqlite::open_reading;
+use crate::sql::{decode, sql};
 use crate::sqlite::copy::fold_sqlite_log;
 use crate::sqlite::pool::{Failure, refuse};
-use crate::sqlite::rows::hash;
 use crate::{AgentKeyRecord, AgentKeyStatus, ChangeKind, StoreError};
 
 /// The keys of the old store that are revoked or have a last moment.
@@ -42,22 +42,23 @@ pub fn carry_sqlite_key_ends(old: &Path, new: &Path, now: Timestamp) -> Result<K
 
 fn read(path: &Path) -> Result<OldKeys, StoreError> {
     let connection = open_reading(path)?;
-    old_keys(&connection).map_err(|e| refuse(&e))
+    Ok(old_keys(&connection)?)
 }
 
-fn old_keys(connection: &Connection) -> rusqlite::Result<OldKeys> {
+fn old_keys(connection: &Connection) -> Result<OldKeys, Failure> {
     let reason = column_or_null(connection, "agent_keys", "revoked_reason")?;
-    let columns = AGENT_KEY_COLUMNS.replace("revoked_reason", reason);
-    let mut statement = connection.prepare(&format!(
+    let columns = agents::COLUMNS.replace("revoked_reason", &format!("{reason} AS revoked_reason"));
+    let agent_keys = sql(format!(
         "SELECT {columns} FROM agent_keys WHERE status NOT IN ('active', 'expired') OR valid_to IS NOT NULL"
-    ))?;
-    let agent_keys = statement.query_map((), agent_key_row)?.collect::<Result<_, _>>()?;
+    ));
     let revoked_at = column_or_null(connection, "api_keys", "revoked_at")?;
-    let mut statement =
-        connection.prepare(&format!("SELECT key_hash, {revoked_at} FROM api_keys WHERE NOT active"))?;
-    let api_keys =
-        statement.query_map((), |row| Ok((hash(row, 0)?, row.get(1)?)))?.collect::<Result<_, _>>()?;
-    Ok(OldKeys { agent_keys, api_keys })
+    let api_keys = sql(format!("SELECT key_hash, {revoked_at} AS revoked_at FROM api_keys WHERE NOT active"));
+    Ok(OldKeys {
+        agent_keys: decode(&agent_keys.on_sqlite(connection)?, agents::record)?,
+        api_keys: decode(&api_keys.on_sqlite(connection)?, |row| {
+            Ok((row.get("key_hash")?, row.get("revoked_at")?))
+        })?,
+    })
 }
 
 /// The column, or `NULL` in its place if the schema is older than the column.
@@ -114,11 +115,11 @@ fn carry(transaction: &Transaction<'_>, old: &OldKeys) -> Result<EndedKeys, Fail
                 key.revoked_reason.as_deref(),
             ))?;
             // The backup may be older than the key. Its bytes must not be registered again all the same.
-            let is_missing =
-                changed == 0 && agent_key(transaction, key.tenant_id, key.agent_id, key.key_id)?.is_none();
-            if is_missing {
-                insert_agent_key(transaction, key)?;
-            }
+            let insert = sql(format!(
+                "INSERT INTO agent_keys ({}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT DO NOTHING RETURNING key_id",
+                agents::COLUMNS
+            ));
+            let is_missing = !agents::bind(insert, key).on_sqlite(transaction)?.is_empty();
             ended.agent_keys_revoked += u64::from(changed > 0 || is_missing);
         } else if let Some(valid_to) = key.valid_to {
             let changed =

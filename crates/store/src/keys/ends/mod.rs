@@ -2,6 +2,9 @@
 //!
 //! A backup has the keys as they were when it was made: without this, a key that was revoked later would work again.
 
+pub(crate) mod postgres;
+pub(crate) mod sqlite;
+
 /// The results for revocations of the replaced store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyEnds {

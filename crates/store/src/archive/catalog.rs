@@ -1,0 +1,139 @@
+//! The statements on the archive's catalog that are the same on both engines, apart from a stream's key.
+//!
+//! The engines keep archived IDs and Merkle leaves differently, so moving a segment into the catalog stays with each of them.
+
+use bowline_types::StreamId;
+use uuid::Uuid;
+
+use super::{ArchivedStream, IndexKey, Policy, Segment};
+use crate::entities::{EntityPosition, position};
+use crate::sql::{Row, Statement, by_engine, dialects, only, sql};
+use crate::{CursorRecord, Engine, StoreError};
+
+/// Selects one stream's entry, or all.
+pub(super) fn select_streams(stream: Option<StreamId>) -> Statement {
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT tenant_id, store_id, archived_through, keep_secs, keep_bytes, source_limit FROM archive_streams {} {}",
+            dialect.pick("CROSS JOIN streams USING (stream_no)", ""),
+            stream.map_or("ORDER BY 1, 2".to_owned(), |_| format!("WHERE {}", dialect.of_stream())),
+        )
+    });
+    stream.into_iter().fold(select, Statement::bind_stream)
+}
+
+pub(super) fn stream(row: &Row) -> Result<ArchivedStream, StoreError> {
+    Ok(ArchivedStream {
+        stream: row.stream()?,
+        through: row.get("archived_through")?,
+        policy: Policy { keep_secs: row.get("keep_secs")?, keep_bytes: row.get("keep_bytes")? },
+        source_limit: row.get("source_limit")?,
+    })
+}
+
+/// Sets columns of a stream's entry, which it creates if necessary.
+pub(super) async fn set(
+    engine: &Engine,
+    stream: StreamId,
+    columns: &str,
+    values: &[Option<u64>],
+) -> Result<(), StoreError> {
+    let numbers: Vec<String> = (3..3 + values.len()).map(|number| format!("${number}")).collect();
+    let numbers = numbers.join(", ");
+    let upsert = dialects(
+        format!(
+            "INSERT INTO archive_streams (stream_no, {columns}) SELECT stream_no, {numbers} FROM streams
+             WHERE tenant_id = $1 AND store_id = $2 ON CONFLICT DO UPDATE SET ({columns}) = ({numbers}) RETURNING 1"
+        ),
+        format!(
+            "INSERT INTO archive_streams (tenant_id, store_id, {columns}) VALUES ($1, $2, {numbers})
+             ON CONFLICT (tenant_id, store_id) DO UPDATE SET ({columns}) = ROW({numbers}) RETURNING 1"
+        ),
+    );
+    only(values.iter().copied().fold(upsert.bind_stream(stream), Statement::bind).write(engine).await?)
+        .map(drop)
+}
+
+/// Selects columns of a stream's segments. The rest of the statement starts with `$3`.
+pub(super) fn select_segments(stream: StreamId, columns: &str, rest: &str) -> Statement {
+    by_engine(|dialect| {
+        format!("SELECT {columns} FROM archive_segments WHERE {} {rest}", dialect.of_stream())
+    })
+    .bind_stream(stream)
+}
+
+/// Selects the first segment that ends at or after an event.
+pub(super) fn select_segment(stream: StreamId, number: u64) -> Statement {
+    let columns = "sequence_start, sequence_end, name, digest, entity_versions";
+    select_segments(stream, columns, "AND sequence_end >= $3 ORDER BY sequence_end LIMIT 1").bind(number)
+}
+
+pub(super) fn segment(stream: StreamId, row: &Row) -> Result<Segment, StoreError> {
+    Ok(Segment {
+        stream,
+        start: row.get("sequence_start")?,
+        end: row.get("sequence_end")?,
+        name: row.get("name")?,
+        digest: row.get("digest")?,
+        entity_versions: row.get("entity_versions")?,
+    })
+}
+
+pub(super) fn select_local_copy(stream: StreamId, end: u64) -> Statement {
+    select_segments(stream, "local_copy", "AND sequence_end = $3").bind(end)
+}
+
+/// Inserts a segment, or replaces the digest of an unfinished one.
+pub(super) fn insert_segment(segment: Segment) -> Statement {
+    let insert = by_engine(|dialect| {
+        let (key, value) = dialect.pick(
+            ("stream_no", "(SELECT stream_no FROM streams WHERE tenant_id = $1 AND store_id = $2)"),
+            ("tenant_id, store_id", "$1, $2"),
+        );
+        format!(
+            "INSERT INTO archive_segments AS s ({key}, sequence_start, sequence_end, name, digest, entity_versions)
+             VALUES ({value}, $3, $4, $5, $6, $7) ON CONFLICT ({key}, sequence_end) DO UPDATE SET digest = $6 WHERE s.bytes = 0"
+        )
+    });
+    let Segment { stream, start, end, name, digest, entity_versions } = segment;
+    insert.bind_stream(stream).bind(start).bind(end).bind(name).bind(digest).bind(entity_versions)
+}
+
+pub(super) async fn lowest_cursor(
+    engine: &Engine,
+    stream: StreamId,
+) -> Result<Option<CursorRecord>, StoreError> {
+    let select = by_engine(|dialect| {
+        format!(
+            "SELECT sequence_number, follower, NULL AS agent_id FROM follower_cursors WHERE {}
+             UNION ALL SELECT sequence_number, NULL, agent_id FROM agent_cursors WHERE tenant_id = $1 AND store_id = $2
+             ORDER BY 1 LIMIT 1",
+            dialect.of_stream()
+        )
+    });
+    let Some(row) = select.bind_stream(stream).read_one(engine).await? else { return Ok(None) };
+    let follower = match row.get::<Option<String>>("follower")? {
+        Some(name) => format!("follower {name}"),
+        None => format!("agent {}", row.get::<Uuid>("agent_id")?),
+    };
+    Ok(Some(CursorRecord { follower, stream, sequence_number: row.get("sequence_number")? }))
+}
+
+pub(super) async fn last_entry(engine: &Engine, key: IndexKey) -> Result<Option<EntityPosition>, StoreError> {
+    let select = sql(
+        "SELECT sequence_number, entity_version FROM archive_keys WHERE key = $1 ORDER BY sequence_number DESC LIMIT 1",
+    );
+    select.bind(key.0).read_one(engine).await?.as_ref().map(position).transpose()
+}
+
+pub(super) async fn first_entry(
+    engine: &Engine,
+    key: IndexKey,
+    from: u64,
+    version: u64,
+) -> Result<Option<u64>, StoreError> {
+    let select = sql("SELECT sequence_number FROM archive_keys WHERE key = $1 AND sequence_number >= $2 AND entity_version >= $3
+         ORDER BY sequence_number LIMIT 1");
+    let row = select.bind(key.0).bind(from).bind(version).read_one(engine).await?;
+    row.map(|row| row.get("sequence_number")).transpose()
+}

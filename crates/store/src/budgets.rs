@@ -1,0 +1,84 @@
+//! The contract of shared rate budgets: a value that only a caller with its last version can replace.
+//!
+//! It takes one round trip to change a budget, and nothing here knows what a budget means.
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use bowline_types::Timestamp;
+
+use crate::StoreError;
+use crate::sql::{OnEngine, dialects, sql};
+
+/// Expired budgets that one new budget removes at most.
+const REMOVED_MAX: i64 = 100;
+
+/// One budget as it is kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BudgetRecord {
+    /// The account, such as `tenant:UUID`.
+    pub name: String,
+    /// Grows with every change, also over a deletion.
+    pub version: u64,
+    /// The charged units, in the limiter's own words.
+    pub charges: String,
+    /// When its charges have all lapsed.
+    pub expires_at: Timestamp,
+}
+
+/// Where processes share what is taken of a rate limit.
+#[async_trait]
+pub trait BudgetStore: Debug + Send + Sync + 'static {
+    /// The budget of that name.
+    async fn budget(&self, name: &str) -> Result<Option<BudgetRecord>, StoreError>;
+
+    /// Puts a budget in the place of the version `expected`, or where there is none; answers whether it did.
+    ///
+    /// Of several that expect the same version, one succeeds. A new budget makes room: some that expired before
+    /// `now` are removed.
+    async fn swap_budget(
+        &self,
+        budget: BudgetRecord,
+        expected: Option<u64>,
+        now: Timestamp,
+    ) -> Result<bool, StoreError>;
+}
+
+#[async_trait]
+impl<S: OnEngine> BudgetStore for S {
+    async fn budget(&self, name: &str) -> Result<Option<BudgetRecord>, StoreError> {
+        let select = sql("SELECT version, charges, expires_at FROM rate_budgets WHERE name = $1");
+        let Some(row) = select.bind(name).read_one(&self.database()).await? else { return Ok(None) };
+        Ok(Some(BudgetRecord {
+            name: name.to_owned(),
+            version: row.get("version")?,
+            charges: row.get("charges")?,
+            expires_at: row.get("expires_at")?,
+        }))
+    }
+
+    async fn swap_budget(
+        &self,
+        budget: BudgetRecord,
+        expected: Option<u64>,
+        now: Timestamp,
+    ) -> Result<bool, StoreError> {
+        let expire =
+            "DELETE FROM rate_budgets WHERE name IN (SELECT name FROM rate_budgets WHERE expires_at < $6";
+        let insert = "INSERT INTO rate_budgets VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING name";
+        let swap = match expected {
+            Some(_) => sql("UPDATE rate_budgets SET version = $2, charges = $3, expires_at = $4
+                 WHERE name = $1 AND version = $5 RETURNING name"),
+            // Other processes may be removing the same rows.
+            None => dialects(
+                format!("{expire} LIMIT $7);\n{insert}"),
+                format!(
+                    "WITH removed AS ({expire} AND name <> $1 LIMIT $7 FOR UPDATE SKIP LOCKED)) {insert}"
+                ),
+            ),
+        };
+        let swap = swap.bind(budget.name).bind(budget.version).bind(budget.charges).bind(budget.expires_at);
+        let swapped = swap.bind(expected).bind(now).bind(REMOVED_MAX).autocommit(&self.database()).await?;
+        Ok(!swapped.is_empty())
+    }
+}

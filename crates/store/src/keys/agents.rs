@@ -1,0 +1,165 @@
+//! The rows of agent keys, and their locks. `changes` decides what a change does.
+//!
+//! A change raises the keys' epoch, whose row every append holds shared until its commit. So a change waits for what is being
+//! written, and nothing is written after it that was verified before.
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+
+use super::changes::{changed, rotated};
+use crate::sql::{Failure, Row, Statement, by_engine, decode, sql};
+use crate::{
+    AgentKeyFilter, AgentKeyName, AgentKeyRecord, AgentKeyStatus, ChangeKind, ChangedKey, Engine, KeyChange,
+    KeyRotation, RegisterKey, RotatedKey, StoreError, Tx,
+};
+
+pub(super) const COLUMNS: &str = "tenant_id, agent_id, key_id, public_key, status, valid_from, valid_to, revoked_at, revoked_reason, created_at";
+
+/// How often a rotation without an ID looks for the next one, against concurrent rotations.
+const ROTATION_TRIES_MAX: usize = 5;
+
+pub(super) async fn register(engine: &Engine, key: &AgentKeyRecord) -> Result<RegisterKey, StoreError> {
+    if !insert(key).autocommit(engine).await?.is_empty() {
+        return Ok(RegisterKey::Created);
+    }
+    let name = AgentKeyName { tenant_id: key.tenant_id, agent_id: key.agent_id, key_id: key.key_id };
+    Ok(match get(engine, name).await? {
+        Some(known) if known.public_key != key.public_key => RegisterKey::Conflict,
+        Some(known) if known.status != AgentKeyStatus::Revoked => RegisterKey::Unchanged,
+        _ => RegisterKey::Revoked,
+    })
+}
+
+/// Returns a row unless the key's ID is taken or its bytes were revoked.
+pub(crate) fn insert(key: &AgentKeyRecord) -> Statement {
+    let insert = sql(format!(
+        "INSERT INTO agent_keys ({COLUMNS}) SELECT $1, $2, $3, $4, $5, $6, $7, $8, $9, $10
+         WHERE NOT EXISTS (SELECT 1 FROM agent_keys WHERE tenant_id = $1 AND agent_id = $2 AND public_key = $4
+             AND status NOT IN ('active', 'expired'))
+         ON CONFLICT DO NOTHING RETURNING key_id"
+    ));
+    bind(insert, key)
+}
+
+pub(super) async fn get(engine: &Engine, name: AgentKeyName) -> Result<Option<AgentKeyRecord>, StoreError> {
+    let select = sql(format!(
+        "SELECT {COLUMNS} FROM agent_keys WHERE tenant_id = $1 AND agent_id = $2 AND key_id = $3"
+    ));
+    let row = select.bind(name.tenant_id).bind(name.agent_id).bind(name.key_id).read_one(engine).await?;
+    row.as_ref().map(record).transpose()
+}
+
+pub(super) async fn list(engine: &Engine, filter: AgentKeyFilter) -> Result<Vec<AgentKeyRecord>, StoreError> {
+    // An unknown status counts as revoked, as it does in a record.
+    let select = sql(format!(
+        "SELECT {COLUMNS} FROM agent_keys WHERE tenant_id = $1 AND ($2 IS NULL OR agent_id = $2)
+           AND ($3 IS NULL OR $3 = CASE WHEN status = 'active' AND valid_to < $4 THEN 'expired'
+                WHEN status IN ('active', 'expired') THEN status ELSE 'revoked' END)
+           AND ($6 IS NULL OR (created_at, agent_id, key_id) > ($6, $7, $8))
+         ORDER BY created_at, agent_id, key_id LIMIT $5"
+    ))
+    .bind(filter.tenant_id)
+    .bind(filter.agent_id)
+    .bind(filter.status.map(|(status, _)| status.as_str()))
+    .bind(filter.status.map(|(_, now)| now))
+    .bind(filter.limit)
+    .bind(filter.after.map(|(created_at, ..)| created_at))
+    .bind(filter.after.map(|(_, agent_id, _)| agent_id))
+    .bind(filter.after.map(|(.., key_id)| key_id));
+    decode(&select.read(engine).await?, record)
+}
+
+pub(super) async fn change(
+    tx: &mut Tx<'_>,
+    name: AgentKeyName,
+    change: KeyChange,
+    now: Timestamp,
+) -> Result<ChangedKey, Failure> {
+    let Some(key) = locked(tx, name.tenant_id, name.agent_id, Some(name.key_id)).await?.pop() else {
+        return Ok(ChangedKey::Unknown);
+    };
+    let outcome = changed(key, change, now);
+    if let ChangedKey::Changed(key) = &outcome {
+        update(tx, key).await?;
+    }
+    Ok(outcome)
+}
+
+pub(super) async fn rotate(engine: &Engine, rotation: KeyRotation) -> Result<RotatedKey, StoreError> {
+    let attempt = || {
+        let rotation = rotation.clone();
+        engine.transact(move |tx| Box::pin(rotate_once(tx, rotation)))
+    };
+    let mut outcome = attempt().await?;
+    for _ in 1..ROTATION_TRIES_MAX {
+        // Another rotation took the next ID while this one waited for the agent's keys.
+        if matches!(outcome, RotatedKey::Conflict(_)) && rotation.key_id.is_none() {
+            outcome = attempt().await?;
+        }
+    }
+    Ok(outcome)
+}
+
+async fn rotate_once(tx: &mut Tx<'_>, rotation: KeyRotation) -> Result<RotatedKey, Failure> {
+    let (is_new, outcome) =
+        rotated(&locked(tx, rotation.tenant_id, rotation.agent_id, None).await?, &rotation);
+    let RotatedKey::Rotated { key, retired } = &outcome else { return Ok(outcome) };
+    // Another process may have registered a key of that ID since the others were locked.
+    if is_new && insert(key).query(tx).await?.is_empty() {
+        return Ok(RotatedKey::Conflict(key.key_id));
+    }
+    for key in retired {
+        update(tx, key).await?;
+    }
+    Ok(outcome)
+}
+
+/// One of an agent's keys or all. PostgreSQL locks them in the order of their IDs.
+async fn locked(
+    tx: &mut Tx<'_>,
+    tenant_id: TenantId,
+    agent_id: AgentId,
+    key_id: Option<u32>,
+) -> Result<Vec<AgentKeyRecord>, Failure> {
+    let select = by_engine(|dialect| {
+        let (key, order) = (
+            key_id.map_or("", |_| "AND key_id = $3"),
+            dialect.pick("created_at, key_id", "key_id FOR UPDATE"),
+        );
+        format!(
+            "SELECT {COLUMNS} FROM agent_keys WHERE tenant_id = $1 AND agent_id = $2 {key} ORDER BY {order}"
+        )
+    });
+    Ok(decode(&select.bind(tenant_id).bind(agent_id).bind(key_id).query(tx).await?, record)?)
+}
+
+/// Writes what may change of a key, and raises the epoch.
+async fn update(tx: &mut Tx<'_>, key: &AgentKeyRecord) -> Result<(), Failure> {
+    let update = sql("UPDATE agent_keys SET status = $5, valid_from = $6, valid_to = $7, revoked_at = $8, revoked_reason = $9
+         WHERE tenant_id = $1 AND agent_id = $2 AND key_id = $3");
+    tx.raise(ChangeKind::AGENT_KEYS);
+    bind(update, key).execute(tx).await.map(drop)
+}
+
+/// Binds [`COLUMNS`].
+pub(super) fn bind(statement: Statement, key: &AgentKeyRecord) -> Statement {
+    let statement =
+        statement.bind(key.tenant_id).bind(key.agent_id).bind(key.key_id).bind(&key.public_key[..]);
+    let statement = statement.bind(key.status.as_str()).bind(key.valid_from).bind(key.valid_to);
+    statement.bind(key.revoked_at).bind(key.revoked_reason.as_ref()).bind(key.created_at)
+}
+
+pub(super) fn record(row: &Row) -> Result<AgentKeyRecord, StoreError> {
+    Ok(AgentKeyRecord {
+        tenant_id: row.get("tenant_id")?,
+        agent_id: row.get("agent_id")?,
+        key_id: row.get("key_id")?,
+        public_key: row.get("public_key")?,
+        // An unknown status must never let a key sign.
+        status: AgentKeyStatus::parse(&row.get::<String>("status")?).unwrap_or(AgentKeyStatus::Revoked),
+        valid_from: row.get("valid_from")?,
+        valid_to: row.get("valid_to")?,
+        revoked_at: row.get("revoked_at")?,
+        revoked_reason: row.get("revoked_reason")?,
+        created_at: row.get("created_at")?,
+    })
+}

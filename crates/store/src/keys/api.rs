@@ -1,0 +1,120 @@
+//! The rows of API keys.
+//!
+//! On PostgreSQL a revocation first locks the epoch's row, and a key that is made with another holds that row shared. So a
+//! revocation either finds the new key, or has reached its maker before.
+
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+
+use super::records::{Scopes, join_words};
+use crate::sql::{Dialect, Failure, Row, Statement, by_engine, decode, sql};
+use crate::{ApiKeyFilter, ApiKeyRecord, ChangeKind, Engine, MadeKeys, RevokedApiKey, StoreError, Tx};
+
+pub(super) const COLUMNS: &str = "key_hash, tenant_id, agent_id, permissions, store_ids, active, created_at, expires_at, \
+     revoked_at, rate_limit, makers";
+
+pub(super) fn select(key_hash: Hash) -> Statement {
+    sql(format!("SELECT {COLUMNS} FROM api_keys WHERE key_hash = $1")).bind(key_hash)
+}
+
+pub(super) async fn list(engine: &Engine, filter: ApiKeyFilter) -> Result<Vec<ApiKeyRecord>, StoreError> {
+    let select = sql(format!(
+        "SELECT {COLUMNS} FROM api_keys WHERE tenant_id = $1 AND ($2 IS NULL OR agent_id = $2)
+           AND ($3 IS NULL OR key_hash BETWEEN $3 AND $4) AND ($6 IS NULL OR (created_at, key_hash) > ($6, $7))
+         ORDER BY created_at, key_hash LIMIT $5"
+    ))
+    .bind(filter.tenant_id)
+    .bind(filter.agent_id)
+    .bind(filter.hashes.map(|hashes| hashes.first))
+    .bind(filter.hashes.map(|hashes| hashes.last))
+    .bind(filter.limit)
+    .bind(filter.after.map(|(created_at, _)| created_at))
+    .bind(filter.after.map(|(_, key_hash)| key_hash));
+    decode(&select.read(engine).await?, record)
+}
+
+pub(super) async fn put(tx: &mut Tx<'_>, mut key: ApiKeyRecord) -> Result<(), Failure> {
+    if let Some(maker) = key.makers.last().map(|maker| maker.key_hash) {
+        if tx.dialect() == Dialect::Postgres {
+            let lock = sql("SELECT 1 FROM change_epochs WHERE kind = $1 FOR SHARE");
+            lock.bind(ChangeKind::API_KEYS.as_str()).execute(tx).await?;
+        }
+        key.active &= decode(&select(maker).query(tx).await?, record)?.iter().all(|maker| maker.active);
+    }
+    let replaced = by_engine(|dialect| {
+        format!("SELECT 1 FROM api_keys WHERE key_hash = $1 {}", dialect.pick("", "FOR UPDATE"))
+    });
+    // Only a replaced record can have a cached copy.
+    if replaced.bind(key.key_hash).query_one(tx).await?.is_some() {
+        tx.raise(ChangeKind::API_KEYS);
+    }
+    upsert(&key).execute(tx).await.map(drop)
+}
+
+pub(super) fn upsert(key: &ApiKeyRecord) -> Statement {
+    let values = "($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
+    sql(format!("INSERT INTO api_keys ({COLUMNS}) VALUES {values} ON CONFLICT (key_hash) DO UPDATE SET ({COLUMNS}) = {values}"))
+        .bind(key.key_hash)
+        .bind(key.tenant_id)
+        .bind(key.agent_id)
+        .bind(join_words(key.permissions.iter().map(|permission| permission.as_str())))
+        .bind(join_words(key.store_ids.iter()))
+        .bind(key.active)
+        .bind(key.created_at)
+        .bind(key.expires_at)
+        .bind(key.revoked_at)
+        .bind(key.rate_limit)
+        .bind(join_words(key.makers.iter()))
+}
+
+pub(super) async fn revoke(
+    tx: &mut Tx<'_>,
+    key_hash: Hash,
+    made_with_it: MadeKeys,
+    now: Timestamp,
+) -> Result<Option<RevokedApiKey>, Failure> {
+    let update = by_engine(|dialect| {
+        // The condition is always true, and is evaluated before a key's row is locked.
+        let lock = dialect.pick("", "AND (SELECT count(*) FROM (SELECT FROM change_epochs WHERE kind = $3 FOR UPDATE) AS locked) >= 0");
+        format!(
+            "UPDATE api_keys SET active = false, revoked_at = coalesce(revoked_at, $2) WHERE key_hash = $1 {lock} RETURNING {COLUMNS}"
+        )
+    });
+    let update = update.bind(key_hash).bind(now).bind(ChangeKind::API_KEYS.as_str());
+    let Some(row) = update.query_one(tx).await? else { return Ok(None) };
+    let made = by_engine(|dialect| {
+        let position = dialect.pick("instr", "strpos");
+        format!(
+            "UPDATE api_keys SET active = false, revoked_at = $2 WHERE active AND {position}(makers, $1) > 0"
+        )
+    });
+    let made_revoked = match made_with_it {
+        MadeKeys::Keep => 0,
+        MadeKeys::Revoke => made.bind(key_hash.to_string()).bind(now).execute(tx).await?,
+    };
+    tx.raise(ChangeKind::API_KEYS);
+    Ok(Some(RevokedApiKey { key: record(&row)?, made_revoked }))
+}
+
+pub(super) fn record(row: &Row) -> Result<ApiKeyRecord, StoreError> {
+    let list = |column| row.get::<String>(column);
+    let scopes = Scopes::parse(&list("permissions")?, &list("store_ids")?, &list("makers")?);
+    let is_readable = scopes.is_some();
+    let Scopes { permissions, stores, makers } = scopes.unwrap_or_default();
+    Ok(ApiKeyRecord {
+        key_hash: row.get("key_hash")?,
+        tenant_id: row.get("tenant_id")?,
+        agent_id: row.get("agent_id")?,
+        active: is_readable && row.get("active")?,
+        permissions,
+        store_ids: stores,
+        makers,
+        expires_at: row.get("expires_at")?,
+        revoked_at: row.get("revoked_at")?,
+        created_at: row.get("created_at")?,
+        // A limit that this binary cannot hold is the highest that it can.
+        rate_limit: row
+            .get::<Option<i64>>("rate_limit")?
+            .map(|limit| u32::try_from(limit).unwrap_or(u32::MAX)),
+    })
+}

@@ -1,0 +1,36 @@
+//! The rows of the sequencers' public keys.
+
+use bowline_types::Timestamp;
+use uuid::Uuid;
+
+use crate::sql::{Row, only, sql};
+use crate::{Engine, SequencerKeyRecord, StoreError};
+
+pub(crate) const ALL: &str = "SELECT * FROM sequencer_keys ORDER BY key_version";
+
+pub(super) async fn register(
+    engine: &Engine,
+    sequencer_id: Uuid,
+    public_key: [u8; 32],
+    now: Timestamp,
+) -> Result<SequencerKeyRecord, StoreError> {
+    let of_key = |text: &'static str| sql(text).bind(sequencer_id).bind(&public_key[..]);
+    let find = of_key("SELECT * FROM sequencer_keys WHERE sequencer_id = $1 AND public_key = $2");
+    if let Some(known) = find.clone().read_one(engine).await? {
+        return record(&known);
+    }
+    let insert = of_key(
+        "INSERT INTO sequencer_keys (sequencer_id, public_key, created_at) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING",
+    );
+    insert.bind(now).autocommit(engine).await?;
+    record(&only(find.read(engine).await?)?)
+}
+
+pub(crate) fn record(row: &Row) -> Result<SequencerKeyRecord, StoreError> {
+    Ok(SequencerKeyRecord {
+        key_version: row.get("key_version")?,
+        sequencer_id: row.get("sequencer_id")?,
+        public_key: row.get("public_key")?,
+        created_at: row.get("created_at")?,
+    })
+}

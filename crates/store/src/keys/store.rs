@@ -1,0 +1,80 @@
+//! The contract of keys, on either engine.
+
+use async_trait::async_trait;
+use bowline_types::{AgentId, TenantId, Timestamp};
+use bowline_ves::Hash;
+use uuid::Uuid;
+
+use super::{agents, api, sequencers};
+use crate::sql::{OnEngine, decode, sql};
+use crate::{
+    AgentKeyFilter, AgentKeyName, AgentKeyRecord, ApiKeyFilter, ApiKeyRecord, ChangedKey, KeyChange,
+    KeyRotation, KeyStore, MadeKeys, RegisterKey, RevokedApiKey, RotatedKey, SequencerKeyRecord, StoreError,
+};
+
+#[async_trait]
+impl<S: OnEngine> KeyStore for S {
+    async fn register_agent_key(&self, key: AgentKeyRecord) -> Result<RegisterKey, StoreError> {
+        agents::register(&self.database(), &key).await
+    }
+
+    async fn agent_key(
+        &self,
+        tenant_id: TenantId,
+        agent_id: AgentId,
+        key_id: u32,
+    ) -> Result<Option<AgentKeyRecord>, StoreError> {
+        agents::get(&self.database(), AgentKeyName { tenant_id, agent_id, key_id }).await
+    }
+
+    async fn put_api_key(&self, key: ApiKeyRecord) -> Result<(), StoreError> {
+        self.database().transact(move |tx| Box::pin(api::put(tx, key))).await
+    }
+
+    async fn api_key(&self, key_hash: Hash) -> Result<Option<ApiKeyRecord>, StoreError> {
+        api::select(key_hash).read_one(&self.database()).await?.as_ref().map(api::record).transpose()
+    }
+
+    async fn register_sequencer_key(
+        &self,
+        sequencer_id: Uuid,
+        public_key: [u8; 32],
+        now: Timestamp,
+    ) -> Result<SequencerKeyRecord, StoreError> {
+        sequencers::register(&self.database(), sequencer_id, public_key, now).await
+    }
+
+    async fn sequencer_keys(&self) -> Result<Vec<SequencerKeyRecord>, StoreError> {
+        decode(&sql(sequencers::ALL).read(&self.database()).await?, sequencers::record)
+    }
+
+    async fn agent_keys(&self, filter: AgentKeyFilter) -> Result<Vec<AgentKeyRecord>, StoreError> {
+        agents::list(&self.database(), filter).await
+    }
+
+    async fn change_agent_key(
+        &self,
+        name: AgentKeyName,
+        change: KeyChange,
+        now: Timestamp,
+    ) -> Result<ChangedKey, StoreError> {
+        self.database().transact(move |tx| Box::pin(agents::change(tx, name, change, now))).await
+    }
+
+    async fn rotate_agent_key(&self, rotation: KeyRotation) -> Result<RotatedKey, StoreError> {
+        agents::rotate(&self.database(), rotation).await
+    }
+
+    async fn api_keys(&self, filter: ApiKeyFilter) -> Result<Vec<ApiKeyRecord>, StoreError> {
+        api::list(&self.database(), filter).await
+    }
+
+    async fn revoke_api_key(
+        &self,
+        key_hash: Hash,
+        made_with_it: MadeKeys,
+        now: Timestamp,
+    ) -> Result<Option<RevokedApiKey>, StoreError> {
+        self.database().transact(move |tx| Box::pin(api::revoke(tx, key_hash, made_with_it, now))).await
+    }
+}

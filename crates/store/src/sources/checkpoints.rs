@@ -1,0 +1,45 @@
+//! Reads the checkpoints of sources and their blocks. Only an append writes them.
+
+use bowline_types::SourceName;
+
+use crate::sql::{Row, Statement, by_engine, decode, sql};
+use crate::{Engine, SourceBlock, SourceCheckpoint, StoreError};
+
+const CHECKPOINTS: &str =
+    "SELECT s.name, s.tenant_id, s.store_id, s.generation, s.updated_at, s.height, s.hash, b.head FROM sources s
+     LEFT JOIN source_blocks b ON b.name = s.name AND b.height = s.height";
+
+pub(super) fn select(source: &SourceName) -> Statement {
+    sql(format!("{CHECKPOINTS} WHERE s.name = $1")).bind(source.as_str())
+}
+
+pub(super) async fn get(
+    engine: &Engine,
+    source: &SourceName,
+) -> Result<Option<SourceCheckpoint>, StoreError> {
+    select(source).read_one(engine).await?.as_ref().map(record).transpose()
+}
+
+pub(super) async fn list(engine: &Engine) -> Result<Vec<SourceCheckpoint>, StoreError> {
+    let select = by_engine(|dialect| format!("{CHECKPOINTS} ORDER BY s.name {}", dialect.by_bytes()));
+    decode(&select.read(engine).await?, record)
+}
+
+pub(super) async fn blocks(engine: &Engine, source: &SourceName) -> Result<Vec<SourceBlock>, StoreError> {
+    let select = sql("SELECT height, hash, head FROM source_blocks WHERE name = $1 ORDER BY height DESC");
+    decode(&select.bind(source.as_str()).read(engine).await?, block)
+}
+
+pub(super) fn record(row: &Row) -> Result<SourceCheckpoint, StoreError> {
+    Ok(SourceCheckpoint {
+        source: row.get::<String>("name")?.parse().map_err(StoreError::damaged)?,
+        stream: row.stream()?,
+        block: row.get::<Option<i64>>("height")?.map(|_| block(row)).transpose()?,
+        generation: row.get("generation")?,
+        updated_at: row.get("updated_at")?,
+    })
+}
+
+fn block(row: &Row) -> Result<SourceBlock, StoreError> {
+    Ok(SourceBlock { height: row.get("height")?, hash: row.get("hash")?, head: row.get("head")? })
+}

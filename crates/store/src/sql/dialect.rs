@@ -1,0 +1,47 @@
+//! The fragments in which the engines' SQL usually differs.
+
+/// The engine that a text is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// SQLite.
+    Sqlite,
+    /// PostgreSQL.
+    Postgres,
+}
+
+impl Dialect {
+    /// This engine's fragment.
+    pub fn pick<T>(self, sqlite: T, postgres: T) -> T {
+        if self == Self::Sqlite { sqlite } else { postgres }
+    }
+
+    /// The table `k`, whose columns are the lists that `bind_each` bound from `$first` on.
+    pub fn lists(self, first: usize, columns: &str) -> String {
+        let each = |item: fn(usize, &str) -> String| {
+            let items = (first..).zip(columns.split(',')).map(|(number, name)| item(number, name.trim()));
+            items.collect::<Vec<_>>().join(", ")
+        };
+        match self {
+            Self::Sqlite => format!("(SELECT {}) AS k", each(|number, name| format!("${number} AS {name}"))),
+            Self::Postgres => format!("UNNEST({}) AS k ({columns})", each(|number, _| format!("${number}"))),
+        }
+    }
+
+    /// The operand of `=` that matches each value of a list that `bind_each` bound.
+    pub fn any(self, number: usize) -> String {
+        self.pick(format!("${number}"), format!("ANY(${number})"))
+    }
+
+    /// The condition for the stream in `$1` and `$2`, in a table that SQLite keys by `stream_no`.
+    pub fn of_stream(self) -> &'static str {
+        self.pick(
+            "stream_no = (SELECT stream_no FROM streams WHERE tenant_id = $1 AND store_id = $2)",
+            "tenant_id = $1 AND store_id = $2",
+        )
+    }
+
+    /// The collation that orders text by its bytes.
+    pub fn by_bytes(self) -> &'static str {
+        self.pick("", r#"COLLATE "C""#)
+    }
+}
