@@ -12,6 +12,8 @@ use crate::packages::on_path;
 pub(crate) const HELM: Package = Package { name: "kubernetes-helm", version: "4.2.0", program: "helm" };
 pub(crate) const COMPOSE: Package =
     Package { name: "docker-compose", version: "5.5.1", program: "docker-compose" };
+pub(crate) const ACTIONLINT: Package =
+    Package { name: "actionlint", version: "1.7.12", program: "actionlint" };
 pub(crate) const PYTHON: Package = Package { name: "python", version: "3.13", program: "python3.13" };
 
 /// A package and the program that is needed from it.

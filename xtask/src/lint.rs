@@ -1,4 +1,4 @@
-//! `cargo xtask lint`: lints and type-checks new Python, TypeScript, JavaScript, shell and `sdk/` Rust files.
+//! `cargo xtask lint`: lints and type-checks new Python, TypeScript, JavaScript, shell, workflow and `sdk/` Rust files.
 //!
 //! A file is new unless Git ignores it or `xtask/lint/exempt.txt` lists it. Tests are linted, but need no type
 //! annotations. A tool is installed and run only if there is a file for it, and no source file is modified.
@@ -20,7 +20,7 @@ use clap::Args;
 
 use self::files::{Language, Selection, Source};
 use crate::workspace::Workspace;
-use crate::{console, packages};
+use crate::{conda, console, packages};
 
 #[derive(Args, Default)]
 pub(crate) struct Options {
@@ -49,7 +49,8 @@ struct Check {
     run: fn(&Folders, &[&Source]) -> Result<String>,
 }
 
-const CHECKS: [Check; 7] = [
+const CHECKS: [Check; 8] = [
+    Check { name: "actionlint", applies: |file| file.language == Language::Workflow, run: actionlint },
     Check { name: "shellcheck", applies: |file| file.language == Language::Shell, run: shellcheck },
     Check { name: "ruff", applies: |file| file.language == Language::Python, run: python::ruff },
     Check {
@@ -141,6 +142,11 @@ fn shellcheck(folders: &Folders, files: &[&Source]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(["--norc", "--external-sources", "--source-path=SCRIPTDIR", "--format=gcc", "--"]);
     diagnostics(command.args(files).current_dir(&folders.root))
+}
+
+fn actionlint(folders: &Folders, files: &[&Source]) -> Result<String> {
+    let program = folders.install(|| conda::ACTIONLINT.require(&folders.target))?;
+    diagnostics(Command::new(program).arg("-no-color").args(files).current_dir(&folders.root))
 }
 
 /// Runs a tool and returns its output if it fails. The result is empty only if it succeeds.

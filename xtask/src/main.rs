@@ -74,10 +74,10 @@ enum Command {
     },
     /// Build the release binary, report the number of packages, and check its size against the budget
     Size(size::Options),
-    /// Make a stripped binary, a Debian package and an image that `docker load` accepts
+    /// Make a stripped binary, a Debian package, a wheel, an npm package and an image that `docker load` accepts
     ///
     /// Builds the release binary, checks its budgets, and writes the artifacts with their SHA-256 into the folder
-    /// `release-artifacts` of the target folder. Needs neither a container engine nor Debian.
+    /// `release-artifacts` of the target folder. Needs no container engine.
     Release(release::Options),
     /// Make a new subsystem: a crate with tables, a projection, a route, a check and commands, registered everywhere
     ///

@@ -1,13 +1,18 @@
-//! `cargo xtask release`: artifacts for people who do not build: a stripped binary, a Debian package, an image.
+//! `cargo xtask release`: artifacts for people who do not build: a stripped binary, a Debian package, a wheel, an npm
+//! package and an image.
 //!
-//! Neither a container engine nor Debian's tools are needed: the archives are written here, with fixed times and
-//! sorted names, so that one binary gives the same bytes on every machine of one distribution. Nothing is uploaded or
-//! signed; `SHA256SUMS` names each file's hash. A binary above the budgets of `size.rs` is not released.
+//! No container engine is needed. The archives have fixed times and sorted names, so that one binary gives the same bytes on
+//! every machine of one distribution. Nothing is uploaded or signed; `SHA256SUMS` names each file's hash. A binary above the
+//! budgets of `size.rs` is not released.
 
 mod archive;
+mod crates;
 mod deb;
 mod image;
+mod install;
+mod npm;
 mod tools;
+mod wheel;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,6 +32,27 @@ pub(crate) struct Options {
     /// Release this binary instead of building one
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+
+    /// Also install each package and run the demos, and build each Rust library from its crate file
+    #[arg(long)]
+    check: bool,
+}
+
+/// The name on PyPI and npm.
+const PACKAGE: &str = size::PACKAGE;
+const SUMMARY: &str = "A durable, ordered, provable event log in one binary";
+const LICENCE: &str = "MIT OR Apache-2.0";
+const LICENCE_FILES: [&str; 2] = ["LICENSE-MIT", "LICENSE-APACHE"];
+
+/// Under these names the binary behaves as the programs that it replaces.
+const OTHER_NAMES: [&str; 6] =
+    ["stateset-sequencer-admin", "casper-sidecar", "accumen", "accucli", "accustress", "caxton"];
+
+/// The files that a package manager installs.
+struct Packages {
+    deb: PathBuf,
+    wheel: PathBuf,
+    npm: PathBuf,
 }
 
 /// The sources of all artifacts.
@@ -46,6 +72,15 @@ impl Source<'_> {
     fn text(&self, path: &str) -> Result<String> {
         fs::read_to_string(self.root.join(path)).with_context(|| format!("cannot read {path}"))
     }
+
+    fn packages(&self, target: &Path, output: &Path) -> Result<Packages> {
+        let (deb, npm) =
+            (output.join(deb::file_name(&self.version)?), output.join(npm::file_name(&self.version)?));
+        write(&deb, &deb::package(self)?)?;
+        deb::verify(&deb)?;
+        write(&npm, &npm::package(self)?)?;
+        Ok(Packages { deb, wheel: wheel::write(self, target, output)?, npm })
+    }
 }
 
 /// Makes all artifacts; `false`, and no artifact, if the binary is over its budget.
@@ -54,10 +89,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         Some(binary) => binary.clone(),
         None => size::build(workspace)?,
     };
-    let output = match &options.output {
-        Some(output) => output.clone(),
-        None => workspace.metadata()?.target_directory.into_std_path_buf().join("release-artifacts"),
-    };
+    let target = workspace.metadata()?.target_directory.into_std_path_buf();
+    let output = options.output.clone().unwrap_or_else(|| target.join("release-artifacts"));
     fs::create_dir_all(&output).with_context(|| format!("cannot make {}", output.display()))?;
     let version = version(workspace)?;
     let stripped = output.join(format!("bowline-{version}-{}-linux", std::env::consts::ARCH));
@@ -68,12 +101,14 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     }
     let content = fs::read(&stripped).context("cannot read the stripped binary")?;
     let source = Source { root: workspace.root(), version, binary: content };
-    let package = output.join(deb::file_name(&source.version)?);
-    write(&package, &deb::package(&source)?)?;
-    deb::verify(&package)?;
+    let packages = source.packages(&target, &output)?;
     let image = output.join(image::file_name(&source.version)?);
     write(&image, &image::archive(&source, &image::Base::of_this_machine(&stripped)?)?)?;
-    sum(&output, &[&stripped, &package, &image])?;
+    if options.check {
+        install::check(&source, &packages, &target)?;
+        crates::package(workspace, &[])?;
+    }
+    sum(&output, &[&stripped, &packages.deb, &packages.wheel, &packages.npm, &image])?;
     println!("{}", output.display());
     Ok(true)
 }

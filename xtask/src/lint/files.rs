@@ -38,6 +38,8 @@ pub(super) enum Language {
     TypeScript,
     /// A `.ts` file below a folder named `assembly`, which is that language's convention.
     AssemblyScript,
+    /// A GitHub Actions workflow.
+    Workflow,
     /// Only below `sdk/`.
     Rust,
 }
@@ -137,6 +139,7 @@ fn language_of_path(path: &Path) -> Option<Language> {
     match path.extension()?.to_str()? {
         "sh" | "bash" => Some(Language::Shell),
         "py" | "pyi" => Some(Language::Python),
+        "yml" if path.starts_with(".github/workflows") => Some(Language::Workflow),
         "rs" if path.starts_with("sdk") => Some(Language::Rust),
         // `cargo xtask console --check` covers the console's TypeScript, its tests and its generated bundle.
         "ts" | "tsx" if path.starts_with("console/src") => None,

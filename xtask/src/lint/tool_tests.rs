@@ -77,6 +77,16 @@ fn tracked_and_untracked_shell_scripts_are_linted() {
 }
 
 #[test]
+fn workflows_are_linted() {
+    let repository = Repository::new();
+    let workflow = "on: push\njobs:\n  test:\n    runs-on: ubuntu-24.04\n    steps:\n      - run: make\n";
+    repository.write(".github/workflows/ci.yml", workflow);
+    repository.assert_failures(&[]);
+    repository.write(".github/workflows/ci.yml", &workflow.replace("runs-on", "run-on"));
+    repository.assert_failures(&[("actionlint", &["ci.yml", "run-on"])]);
+}
+
+#[test]
 fn python_is_linted_and_source_is_type_checked() {
     let repository = Repository::new();
     let untyped = "def double(number):\n    return number * 2\n";

@@ -1,4 +1,4 @@
-//! Archives byte for byte: tar (POSIX ustar) and ar, the formats of Debian packages and images.
+//! Archives byte for byte: tar (POSIX ustar) and ar, the formats of packages and images.
 //!
 //! Entries are sorted by path, all times are one constant, and folders that lead to an entry are added, so that equal
 //! content gives equal bytes. A path that is too long for ustar is an error, never cut.

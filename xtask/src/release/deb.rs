@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use super::archive::{Tree, ar};
-use super::{Source, tools};
+use super::{OTHER_NAMES, Source, tools};
 use crate::packages::on_path;
 
 const UNITS: &str = "deploy/systemd";
@@ -72,7 +72,7 @@ pub(super) fn verify(package: &Path) -> Result<()> {
 fn files(source: &Source<'_>) -> Result<Tree> {
     let mut tree = Tree::default();
     tree.file("usr/bin/bowline", 0o755, source.binary.clone());
-    for name in ["stateset-sequencer-admin", "casper-sidecar", "accumen", "accucli", "accustress", "caxton"] {
+    for name in OTHER_NAMES {
         tree.link(&format!("usr/bin/{name}"), "bowline");
     }
     tree.file(SETTINGS, 0o644, source.file("config/runbook.yaml")?);
@@ -142,7 +142,7 @@ fn fields(source: &Source<'_>, installed_kib: usize) -> Result<String> {
 }
 
 /// The newest version of glibc that the binary needs, by the names of its symbols' versions.
-fn glibc_in(binary: &[u8]) -> Option<(u32, u32)> {
+pub(super) fn glibc_in(binary: &[u8]) -> Option<(u32, u32)> {
     let marker = b"GLIBC_";
     let places = binary.windows(marker.len()).enumerate().filter(|(_, window)| *window == marker);
     let version = |at: usize| {

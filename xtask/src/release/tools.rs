@@ -19,7 +19,7 @@ pub(super) fn strip(from: &Path, to: &Path) -> Result<()> {
 
 /// Compresses without a name and a time in the header.
 pub(super) fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
-    filter("gzip", &["-9", "-n", "-c"], bytes)
+    filter("gzip", &["-n", "-c"], bytes)
 }
 
 /// Hexadecimal.
@@ -67,7 +67,7 @@ fn filter(program: &str, arguments: &[&str], bytes: &[u8]) -> Result<Vec<u8>> {
     run(Command::new(program).args(arguments).stdin(input), program, "install coreutils and gzip")
 }
 
-fn run(command: &mut Command, program: &str, install: &str) -> Result<Vec<u8>> {
+pub(super) fn run(command: &mut Command, program: &str, install: &str) -> Result<Vec<u8>> {
     let output = command.stderr(Stdio::piped()).output();
     let output = output.with_context(|| format!("cannot run {program}; {install}"))?;
     if !output.status.success() {

@@ -84,6 +84,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cargo_deny_allows_the_same_licences() {
+        let list: String = ALLOWED.iter().map(|licence| format!("    \"{licence}\",\n")).collect();
+        assert!(include_str!("../../../deny.toml").contains(&format!("allow = [\n{list}]")));
+    }
+
+    #[test]
     fn usual_licences_pass_and_others_are_named() {
         assert_eq!(fault_of(Some("MIT OR Apache-2.0")), None);
         assert_eq!(fault_of(Some("Apache-2.0 WITH LLVM-exception OR Apache-2.0 OR MIT")), None);

@@ -1,0 +1,35 @@
+name: Soak
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  soak:
+    strategy:
+      fail-fast: false
+      matrix:
+        options: ["", --fuzz]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Tests create network namespaces and trace processes.
+      options: --privileged --init
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          # The upgrade tests build the previous release.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: cargo xtask soak ${{ matrix.options }}
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: seeds${{ matrix.options }}
+          path: fuzz/seeds
