@@ -116,14 +116,16 @@ pub fn files(engine: &Engine) -> Result<Arc<dyn ArchiveFiles>, StoreError> {
 /// Downloads a segment, bypassing the cache, and verifies every hash and signature in it.
 pub async fn verify(engine: &Engine, segment: &Segment) -> Result<VerifiedSegment, StoreError> {
     let erased = erasures::records(engine, segment.stream, segment.start..=segment.end).await?;
-    let (file, contents) = decode(segment, download(engine, segment).await?).await?;
+    let file = download(engine, segment).await?;
+    let (decoded, signed) =
+        tokio::join!(decode(segment, file.clone()), verify_signatures(engine, segment, file));
+    let (_, contents) = decoded?;
     if let Some(number) = erased.keys().find(|number| !contents.erasures.contains_key(number)) {
         return Err(segment.unavailable(format!("it still contains the erased payload of event {number}")));
     }
-    let file = verify_signatures(engine, segment, file).await?;
     Ok(VerifiedSegment {
         segment: segment.clone(),
-        file,
+        file: signed?,
         events: contents.events,
         erased: contents.erasures.into_keys().collect(),
     })
