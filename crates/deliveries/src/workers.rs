@@ -34,7 +34,7 @@ use self::attempt::{AttemptRunner, BUSY_PAUSE, PreparedJob, run_attempt};
 use self::claiming::Claiming;
 pub(crate) use self::conclusion::ReturnReason;
 use self::conclusion::{Conclusion, give_back};
-use self::overtaking::{Announcements, OVERTAKEN_AFTER, Overtaking};
+use self::overtaking::{Announcements, OVERTAKEN_AFTER, OVERTAKING_INTERVAL, Overtaking};
 use self::reports::{ReportWriter, WAITING_MAX};
 use crate::breakers::Breakers;
 use crate::metrics::ACTIVE;
@@ -116,6 +116,8 @@ struct Workers {
     /// Organizations whose jobs went back, with the pause, until one of their deliveries ends.
     paused: HashMap<TenantId, Duration>,
     overtaking: Overtaking,
+    /// The earliest time of the next claim of overtaking jobs.
+    next_overtaking: Instant,
     ended: u64,
     throughput: Throughput,
 }
@@ -160,6 +162,7 @@ impl Workers {
             moved: Instant::now(),
             paused: HashMap::new(),
             overtaking: Overtaking::default(),
+            next_overtaking: Instant::now(),
             ended: 0,
             throughput: Throughput { since: Instant::now(), ended: 0, a_second: 0.0 },
         }
@@ -202,7 +205,8 @@ impl Workers {
         let mut announcements = Announcements::of(&self.runner.context);
         loop {
             self.start_waiting().await;
-            let is_overdue = self.moved.elapsed() >= OVERTAKEN_AFTER;
+            let overtaken_at = self.next_overtaking.max(self.moved + OVERTAKEN_AFTER);
+            let is_overdue = Instant::now() >= overtaken_at;
             if claiming.is_idle() && self.wants_more() {
                 self.overtaking = Overtaking::default();
                 claiming.begin(self.batch(), None);
@@ -215,7 +219,7 @@ impl Workers {
                     self.overtaking.claimed(jobs.iter().map(PreparedJob::tenant_id));
                     self.waiting.extend(jobs);
                 }
-                () = tokio::time::sleep_until(self.moved + OVERTAKEN_AFTER), if may_overtake && !is_overdue => {}
+                () = tokio::time::sleep_until(overtaken_at), if may_overtake && !is_overdue => {}
                 () = announcements.next(), if may_overtake && is_overdue => {}
                 Some(ended) = self.running.join_next_with_id() => self.ended(ended).await,
                 () = tokio::time::sleep(STUCK), if !self.waiting.is_empty() => {}
@@ -231,6 +235,7 @@ impl Workers {
         if self.overtaking.is_due(announced, &tenants) {
             claiming.begin(self.batch(), Some(tenants.iter().copied().collect()));
             self.overtaking.ask(announced, tenants);
+            self.next_overtaking = Instant::now() + OVERTAKING_INTERVAL;
         }
     }
 

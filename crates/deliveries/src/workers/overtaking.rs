@@ -17,6 +17,9 @@ use crate::tables::JOBS;
 /// Time without the start of a claimed job after which others may overtake. A fast receiver never waits as long.
 pub(super) const OVERTAKEN_AFTER: Duration = Duration::from_millis(5);
 
+/// The least time between two claims of overtaking jobs. Without it, a busy node would make one for each new job.
+pub(super) const OVERTAKING_INTERVAL: Duration = Duration::from_millis(25);
+
 /// The last claim of overtaking jobs, and their tenants.
 #[derive(Debug, Default)]
 pub(super) struct Overtaking {
