@@ -30,6 +30,15 @@ const GATHERING: Duration = Duration::from_secs(10);
 /// The search for new commitments reads every stream, so an idle log spends at most this fraction of the time on it.
 const IDLE_SHARE: u32 = 50;
 
+/// How one pass over the streams ended.
+enum Pass {
+    /// Nothing can be appended until a restore's entries are recovered.
+    Waiting,
+    /// Commitments are left over.
+    HasMore,
+    Done,
+}
+
 pub(crate) struct Appender<'l> {
     log: &'l Log,
     client: &'l WitnessClient,
@@ -45,8 +54,11 @@ impl<'l> Appender<'l> {
         loop {
             let started = Instant::now();
             let result = Box::pin(self.pass()).await;
-            let has_more = matches!(result, Ok(true));
-            if let Err(error) = Box::pin(self.report(result.err())).await {
+            let has_more = matches!(result, Ok(Pass::HasMore));
+            // Waiting does not solve an earlier problem, so that stays reported.
+            if !matches!(result, Ok(Pass::Waiting))
+                && let Err(error) = Box::pin(self.report(result.err())).await
+            {
                 tracing::debug!(component = "checkpoints", %error, "Cannot save the log's state");
             }
             if !has_more {
@@ -56,12 +68,11 @@ impl<'l> Appender<'l> {
         }
     }
 
-    /// Returns whether commitments are left over.
-    async fn pass(&self) -> Result<bool, StoreError> {
+    async fn pass(&self) -> Result<Pass, StoreError> {
         let (log, mut row) = (self.log, Box::pin(self.log.synchronize()).await?);
         let loss = epochs::status(log.line.store.as_ref()).await?.last_loss().cloned();
         if !row.state.is_whole() || loss.as_ref().is_some_and(|loss| loss.stage != Stage::Recorded) {
-            return Ok(false);
+            return Ok(Pass::Waiting);
         }
         if row.version == 0 {
             features::require(&log.tables.engine, Feature::CHECKPOINT_LOG).await?;
@@ -70,13 +81,14 @@ impl<'l> Appender<'l> {
         }
         if let Some(loss) = loss.filter(|loss| Some(loss.id) != row.state.epoch) {
             if Instant::now() < self.gathered_at {
-                return Ok(false);
+                return Ok(Pass::Waiting);
             }
             Box::pin(self.append_restore(&mut row, loss)).await?;
         }
         Box::pin(self.append_rewinds(&mut row)).await?;
         let appended = Box::pin(self.append_commitments(&mut row)).await;
-        Box::pin(self.publish(&mut row)).await.and(appended)
+        let has_more = Box::pin(self.publish(&mut row)).await.and(appended)?;
+        Ok(if has_more { Pass::HasMore } else { Pass::Done })
     }
 
     async fn append_restore(&self, row: &mut LogRow, loss: Epoch) -> Result<(), StoreError> {

@@ -230,7 +230,7 @@ async fn recover(context: &Context, file: &Path) -> Outcome {
     {
         if started.elapsed() >= RESUME_WAIT {
             return Err(Failure::no(format!("the file's entries were recovered, but the log is still stopped: {problem}"))
-                .next("use the export of a monitor that has seen more; as a last resort, set a new checkpoints.origin"));
+                .next("start every witness, or use the export of a monitor that has seen more; as a last resort, set a new checkpoints.origin"));
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }

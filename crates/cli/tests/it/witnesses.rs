@@ -275,9 +275,13 @@ async fn the_log_survives_restores(site: Arc<TestSite>) {
             until(async || operator.types("doctor --check checkpoints").await.stdout.contains("has stopped"))
                 .await;
             supplier.run("export --out entries").await;
-            operator.asks("checkpoints recover entries").await;
+            let unconfirmed = operator.types("checkpoints recover entries").await;
+            assert!(unconfirmed.must(1).stderr.contains("every witness must confirm"), "{unconfirmed:?}");
         }
         witness = supplier.start(&node, &author).await;
+        if source == "the monitor" {
+            operator.asks("checkpoints recover entries").await;
+        }
         commit(&node, &author).await;
         let is_reported =
             |alarm: &Value| alarm["message"].as_str().unwrap().contains("lost its committed events 3 to");
