@@ -98,6 +98,10 @@ async fn some_letters_end_in_other_ways(person: &Person, api: &crate::client::Ap
     let id = listed["data"][0]["id"].as_str().unwrap().to_owned();
     assert_eq!(writer.ask("DELETE", &format!("/api/v1/dead-letters/{id}"), "").await.status, 403);
     assert_eq!(person.asks("dead-letters delete --all --yes --reason version_conflict").await["deleted"], 1);
+    assert_eq!(
+        person.asks(&format!("audit-log --subject {id}")).await["data"][0]["action"],
+        "dead_letter.deleted"
+    );
     assert_eq!(total(person, "").await, 0);
 
     // Sent again after it was mended: nobody has to retry it.

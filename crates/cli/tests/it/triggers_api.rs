@@ -207,6 +207,8 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<TestSite>) {
 
     let bad = run(&["triggers", "create", "-f", "-"], r#"{"name":"n","actons":[]}"#.to_owned()).await;
     assert!(bad.must(2).stderr.contains("actons") && bad.stderr.contains("next:"), "{bad:?}");
+    let edit = json!({ "name": "renamed", "enabled": true }).to_string();
+    run(&["triggers", "update", &id, "-f", "-"], edit).await.must(0);
     run(&["triggers", "disable", &id], String::new()).await.must(0);
     let breaker = run(&["triggers", "breaker", &id, "--failures", "3"], String::new()).await;
     assert!(breaker.must(0).stdout.contains("3 failures"), "{breaker:?}");
@@ -228,6 +230,7 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<TestSite>) {
         "circuit_breaker.reset",
         "circuit_breaker.changed",
         "trigger.disabled",
+        "trigger.changed",
         "trigger.tested",
         "trigger.tested",
         "trigger.created",

@@ -304,7 +304,10 @@ pub(super) async fn delete(
     principal.require_stream(Permission::Admin, letter.letter.stream)?;
     match api.line.letters.delete(vec![id]).await? {
         0 => Err(missing(id)),
-        deleted => Ok(Json(DeletedLetters { deleted })),
+        deleted => {
+            api.record(&principal, letter.letter.stream.tenant_id, "dead_letter.deleted", id).await;
+            Ok(Json(DeletedLetters { deleted }))
+        }
     }
 }
 

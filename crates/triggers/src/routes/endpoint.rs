@@ -169,7 +169,11 @@ pub(super) async fn update(
 ) -> Result<Json<Data<Endpoint>>, ApiError> {
     let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
     let changes = written.within(organization)?;
-    let done = done_by(changes.enabled, ["endpoint.changed", "endpoint.enabled", "endpoint.disabled"]);
+    let switch = EndpointChanges { enabled: changes.enabled, ..EndpointChanges::default() };
+    let done = done_by(
+        switch.enabled.filter(|_| switch == changes),
+        ["endpoint.changed", "endpoint.enabled", "endpoint.disabled"],
+    );
     let view = state.triggers.change_endpoint(organization, id, changes, expected(&headers)?).await?;
     state.record(&member, organization, done, id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint changed");

@@ -110,7 +110,11 @@ pub(super) async fn update(
     let organization = state.authorize_change(&member, id).await?;
     let changes = written.within(organization)?;
     authorize_actions(&member, changes.actions.as_deref().unwrap_or_default())?;
-    let done = done_by(changes.enabled, ["trigger.changed", "trigger.enabled", "trigger.disabled"]);
+    let switch = TriggerChanges { enabled: changes.enabled, ..TriggerChanges::default() };
+    let done = done_by(
+        switch.enabled.filter(|_| switch == changes),
+        ["trigger.changed", "trigger.enabled", "trigger.disabled"],
+    );
     let (view, parked) =
         state.triggers.change_and_count(organization, id, changes, expected(&headers)?).await?;
     state.record(&member, organization, done, id).await;
@@ -170,7 +174,7 @@ fn with_warnings(organization_id: TenantId, view: TriggerView) -> Trigger {
     Trigger { warnings, ..shown(organization_id, view) }
 }
 
-/// The action's name in the audit log: of a change that switches nothing, of one that enables, and of one that disables.
+/// The action's name in the audit log. `enabled` is set only if the request changes nothing else, so that no edit passes as a switch.
 pub(super) fn done_by(enabled: Option<bool>, [changed, on, off]: [&'static str; 3]) -> &'static str {
     match enabled {
         None => changed,
