@@ -113,7 +113,7 @@ async fn start_anvil(program: &Path) -> Result<(String, Child), Failure> {
         Failure::usage(format!("{} failed to start: {problem}", program.display()))
             .next(format!("run it manually to see why, or set another executable in {ANVIL_VARIABLE}"))
     };
-    let mut command = Command::new("sh");
+    let mut command = Command::new("/bin/sh");
     command.args(["-c", GUARD]).arg(program).args(["--host", "127.0.0.1", "--port", "0"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     // A group of its own, so that the guard ends all of it, and Ctrl-C reaches only the demo.

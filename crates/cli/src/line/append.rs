@@ -109,7 +109,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     output::talk(&format!("appending to tenant {} store {}", stream.tenant_id, stream.store_id));
     let client = context.client()?;
     let key = Call::register_agent(stream.tenant_id, agent.agent_id, agent.key_id, &agent.key)?;
-    register(&client, &key, &ProgressBar::hidden()).await?;
+    register(&client, &key, &ProgressBar::hidden()).await.map_err(|failure| {
+        match failure.code.as_deref() {
+            Some("ALREADY_EXISTS") => failure.next("create a new key with `bowline keys rotate`"),
+            _ => failure,
+        }
+    })?;
 
     let bar = progress::bytes(context.quiet(), source.bytes());
     let defaults = Defaults {

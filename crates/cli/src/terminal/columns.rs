@@ -15,6 +15,8 @@ const TEXT_CHARS_MIN: usize = 12;
 const SENTENCE_CHARS_MIN: usize = 20;
 /// Characters that are left of an id that is not the row's own, and of a hash.
 const ID_CHARS: usize = 8;
+/// Characters of the hash prefix that identifies an API key.
+const KEY_PREFIX_CHARS: usize = 16;
 /// Characters of `2025-12-20 17:51:10`, and of its date with the blank.
 const TIME_CHARS: usize = 19;
 const DATE_CHARS: usize = 11;
@@ -64,7 +66,13 @@ fn narrow(columns: &mut Vec<Column>, chars_max: usize) {
     let last = columns.len().saturating_sub(1);
     let mut has_id = false;
     for (at, column) in columns.iter_mut().enumerate() {
-        column.kind = kind(&column.cells, at == last);
+        let is_prefix = |cell: &String| {
+            cell.len() == KEY_PREFIX_CHARS && cell.bytes().all(|byte| byte.is_ascii_hexdigit())
+        };
+        column.kind = match at == 0 && column.cells.iter().all(is_prefix) {
+            true => Kind::Id,
+            false => kind(&column.cells, at == last),
+        };
         let is_own_id = column.kind == Kind::Id && !has_id;
         has_id |= is_own_id;
         if !is_own_id {
@@ -235,6 +243,13 @@ mod tests {
         let id = "20251220T175110243Z-0a1b2c3d";
         let (_, row) = fit(&["ID", "WHEN", "A", "B"], &[id, TIME, &"y".repeat(30), &"z".repeat(30)]);
         assert_eq!(row[0], id);
+    }
+
+    #[test]
+    fn an_api_keys_prefix_stays_whole() {
+        let (_, row) =
+            fit(&["PREFIX", "AGENT", "A", "B"], &["8503bf81a86b0c1d", ID, &"y".repeat(30), &"z".repeat(30)]);
+        assert_eq!(row[..2], ["8503bf81a86b0c1d", "64527dd3…"]);
     }
 
     #[test]

@@ -63,6 +63,7 @@ pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<TestSite>) {
     person.types(&format!("keys revoke {one_key} --reason stolen")).await.must(0);
     let refused = person.pipes("5\n", "append").await;
     assert!(refused.must(1).stderr.contains("revoked"), "{refused:?}");
+    assert!(refused.stderr.contains("bowline keys rotate"), "{refused:?}");
     assert!(
         person
             .types(&format!("keys validity {one_key} --valid-to none"))
