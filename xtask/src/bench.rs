@@ -3,8 +3,7 @@
 //!
 //! It builds the release binary, runs a fresh node for each store, drives it with the load generator `bowline-bench`
 //! in a process of its own, and compares each rate to R, the rate at which one core does nothing but verify
-//! signatures. Each figure is published with its settings and its machine. A quick run is for experiments, a
-//! comparison for judging a change: they write to a file only with `--output`.
+//! signatures. Each report names its settings and its machine, and goes to stdout.
 
 mod actions;
 mod agents;
@@ -41,73 +40,51 @@ use report::{Facts, Report, Row};
 
 #[derive(Subcommand)]
 pub(crate) enum Benchmark {
-    /// Measure events a second over HTTP, for SQLite and PostgreSQL, batches and connections
+    /// Measure ingest over HTTP on SQLite and PostgreSQL, by batch size and connections
     ///
-    /// Takes about five minutes. The tables go to stderr while it runs, the Markdown to stdout and
-    /// into the output file, between its `bench ingest` marks.
+    /// Takes about five minutes.
     Ingest(Options),
-    /// Measure whether a store that holds ten million events takes them as fast as a new one, and what archival costs
+    /// Measure ingest into a store with ten million events, and the cost of archival
     ///
-    /// Writes ten million events to each store, so it takes long, and some 1 KB an event in the temporary folder. The
-    /// Markdown goes to stdout and into the output file, between its `bench growth` marks.
+    /// Needs about 1 KB per event in the temporary folder.
     Growth(growth::GrowthOptions),
     /// Measure a commitment of ten million events, its proofs, and a node's start and idle memory on that store
     ///
-    /// Takes about five minutes, and some 1 KB an event in the temporary folder. The Markdown goes to stdout and into the
-    /// output file, between its `bench commit` marks.
+    /// Takes about five minutes, and 1 KB per event in the temporary folder.
     Commit(Options),
-    /// Measure how fast a backlog of commitments gets on a chain, and its gas, with anvil
-    ///
-    /// Takes about two minutes. The Markdown goes to stdout and into the output file, between its `bench anchor`
-    /// marks.
+    /// Measure the rate and gas of anchoring a backlog of commitments on anvil
     Anchor(Options),
-    /// Measure how fast logs of a chain get on the line, beside Ponder, and the rates of matching and delivery
-    ///
-    /// The Markdown goes to stdout and into the output file, between its `bench triggers` marks.
+    /// Measure indexing against Ponder, matching and delivery
     Triggers(triggers::TriggersOptions),
-    /// Measure how fast a Casper sidecar takes events, and serves them over REST, JSON-RPC and its event stream
-    ///
-    /// The Markdown goes to stdout and into the output file, between its `bench casper` marks.
+    /// Measure how fast a Casper sidecar ingests events, and serves them over REST, JSON-RPC and its event stream
     Casper(Options),
-    /// Measure a chain of contracts: calls, transfers, receipts, roots, a follower and a start, beside EVM nodes
+    /// Measure the contract chain against EVM nodes: calls, transfers, receipts, roots, a follower and a start
     ///
-    /// Makes a state of ten million keys and a million blocks, so it takes long, and some gigabytes of the temporary
-    /// folder. The Markdown goes to stdout and into the output file, between its `bench chain` marks.
+    /// Creates ten million keys and a million blocks, which need several gigabytes in the temporary folder.
     Chain(chain::ChainOptions),
-    /// Measure agents and their messages: rates, latencies, starts, many at once, a burst and half an hour, beside a
-    /// NATS server
+    /// Measure agents against a NATS server: rates, latencies, starts, memory, a burst and sustained load
     ///
-    /// Takes about forty minutes. The Markdown goes to stdout and into the output file, between its `bench agents`
-    /// marks.
+    /// Takes about forty minutes.
     Agents(agents::AgentsOptions),
-    /// Measure decisions about approvals, an inbox among a million of them, the projection and proofs, against their
-    /// bars
-    ///
-    /// Begins a million approvals, so it takes long. The Markdown goes to stdout and into the output file, between its
-    /// `bench approvals` marks.
+    /// Measure votes, an inbox among a million approval requests, the projection and proofs
     Approvals(Options),
-    /// Measure durable HTTP calls next to Restate and DBOS, and the idle cost of calls that await approval
-    ///
-    /// Starts 100,000 approvals. The Markdown goes to stdout and into the output file, between its `bench actions` marks.
+    /// Measure durable HTTP calls against Restate and DBOS, and the idle cost of 100,000 calls that await approval
     Actions(Options),
-    /// Measure ingest with and without the checkpoint log, and a checkpoint's cost as the log grows tenfold
-    ///
-    /// Creates a million commitments. The Markdown goes to stdout and into the output file, between its `bench checkpoints` marks.
+    /// Measure ingest with and without the checkpoint log, and a checkpoint's cost up to a million commitments
     Checkpoints(Options),
     /// Measure durable messages and failover on three nodes, against three members of etcd
     ///
-    /// Takes about five minutes. With --compare or --base-binary it also compares the rates of an unclustered node. The
-    /// Markdown goes to stdout and into the output file, between its `bench cluster` marks.
+    /// Takes about five minutes. With --compare or --base-binary it also compares the rates of an unclustered node.
     Cluster(Options),
 }
 
 #[derive(Args, Default)]
 pub(crate) struct Options {
-    /// Measure less (for `ingest` 2 s instead of 8 s each), and write no file unless --output is given
+    /// Measure less (for `ingest` 2 s instead of 8 s each)
     #[arg(long)]
     quick: bool,
 
-    /// Put the results into FILE instead of docs/reference/benchmarks.md
+    /// Also write the report to FILE, replacing this benchmark's previous report there
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 
@@ -119,7 +96,7 @@ pub(crate) struct Options {
     ///
     /// COMMIT is built in a worktree below the target folder, which later runs use again. Every row is measured
     /// for the base, for this, for the base and so on: see --pairs. One generator, this build's,
-    /// drives the nodes of both; `commit` and `growth` run each build's own. Nothing is written without --output.
+    /// drives the nodes of both; `commit` and `growth` run each build's own.
     #[arg(long, value_name = "COMMIT")]
     compare: Option<String>,
 
@@ -142,7 +119,6 @@ impl Options {
     }
 }
 
-const DEFAULT_OUTPUT: &str = "docs/reference/benchmarks.md";
 const ADMIN_API_KEY: &str = "bench_admin_key";
 const FULL: Timing = Timing { seconds: 8, warmup_secs: 2 };
 const QUICK: Timing = Timing { seconds: 2, warmup_secs: 1 };
@@ -210,8 +186,11 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Agents(options) => agents::run(workspace, options),
         Benchmark::Approvals(options) => approvals::run(workspace, options),
         Benchmark::Anchor(options) => anchor::run(workspace, options),
+        Benchmark::Triggers(options) if options.only == Some(triggers::Stage::Deliveries) => {
+            triggers::run_deliveries(workspace, &options.common)
+        }
         Benchmark::Triggers(options) if options.only.is_some() => {
-            bail!("--only is for comparisons; give --compare or --base-binary")
+            bail!("this stage runs alone only in a comparison; give --compare or --base-binary")
         }
         Benchmark::Triggers(options) => triggers::run(workspace, &options.common),
     }
@@ -246,7 +225,7 @@ fn ingest(workspace: &Workspace, options: &Options) -> Result<bool> {
     let verify_after = generator.verify_per_sec()?;
     eprintln!("R after: {verify_after:.0} verifications/s");
     report.set_verify_rate(verify_before, verify_after)?;
-    publish(workspace, options, "ingest", &report.markdown())?;
+    publish(options, "ingest", &report.markdown())?;
     Ok(without_errors(report.errors()))
 }
 
@@ -361,16 +340,11 @@ fn options_words(options: &Options) -> String {
     words
 }
 
-/// Prints the block, and writes it to the options' file, or to the default file after a full run of one build.
-fn publish(workspace: &Workspace, options: &Options, name: &str, block: &str) -> Result<()> {
+/// Prints the report, and writes it to the file of `--output`.
+fn publish(options: &Options, name: &str, block: &str) -> Result<()> {
     println!("{block}");
-    let output = match &options.output {
-        Some(output) => Some(output.clone()),
-        None if options.quick || options.is_comparison() => None,
-        None => Some(workspace.root().join(DEFAULT_OUTPUT)),
-    };
-    if let Some(output) = output {
-        report::write(&output, name, block)?;
+    if let Some(output) = &options.output {
+        report::write(output, name, block)?;
         eprintln!("written to {}", output.display());
     }
     Ok(())

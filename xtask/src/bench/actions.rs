@@ -111,7 +111,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     }
     judged.extend(bench.backlog(&mut text)?);
     bars::write(&mut text, &judged)?;
-    publish(workspace, options, "actions", &(text + "\n<!-- bench actions end -->"))?;
+    publish(options, "actions", &(text + "\n<!-- bench actions end -->"))?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

@@ -137,7 +137,7 @@ pub(super) fn run(workspace: &Workspace, options: &AgentsOptions) -> Result<bool
     let judged = measured.judged();
     let mut words = options_words(options);
     words.extend(even_secs.map(|secs| format!(" --even-secs {secs}")));
-    publish(workspace, options, "agents", &markdown(&words, &measured, &judged)?)?;
+    publish(options, "agents", &markdown(&words, &measured, &judged)?)?;
     Ok((languages_hold && bars::all_hold(&judged)) || options.quick)
 }
 

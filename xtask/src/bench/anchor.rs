@@ -41,7 +41,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let build = build(workspace, options)?;
     let found = measure(&build.generator, &anvil, options.quick)?;
     let block = markdown(options, &found)?;
-    publish(workspace, options, "anchor", &block)?;
+    publish(options, "anchor", &block)?;
     Ok(true)
 }
 

@@ -60,7 +60,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     command.args(["--decisions", decisions, "--deadlines", deadlines]);
     let measured: Measured = ask(&mut command, &format!("{} approvals", build.generator.name()))?;
     let judged = measured.judged();
-    publish(workspace, options, "approvals", &markdown(options, &judged)?)?;
+    publish(options, "approvals", &markdown(options, &judged)?)?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

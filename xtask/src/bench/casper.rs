@@ -49,7 +49,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     command.arg("--binary").arg(&build.node);
     let measured: Measured = ask(&mut command, &format!("{} casper", build.generator.name()))?;
     let judged = measured.judged();
-    publish(workspace, options, "casper", &markdown(&options_words(options), &measured, &judged)?)?;
+    publish(options, "casper", &markdown(&options_words(options), &measured, &judged)?)?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

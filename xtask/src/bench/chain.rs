@@ -154,7 +154,7 @@ pub(super) fn run(workspace: &Workspace, options: &ChainOptions) -> Result<bool>
     for (option, value) in [("--keys", options.keys), ("--blocks", options.blocks)] {
         words.extend(value.map(|value| format!(" {option} {value}")));
     }
-    publish(workspace, common, "chain", &markdown(&words, &measured, &judged)?)?;
+    publish(common, "chain", &markdown(&words, &measured, &judged)?)?;
     Ok(bars::all_hold(&judged) || common.quick)
 }
 

@@ -67,7 +67,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     writeln!(text, "- Command: `cargo xtask bench checkpoints{}`", options_words(options))?;
     writeln!(text, "- Machine: {}\n", report::machine(scratch.path())?)?;
     bars::write(&mut text, &judged)?;
-    publish(workspace, options, "checkpoints", &(text + "\n<!-- bench checkpoints end -->"))?;
+    publish(options, "checkpoints", &(text + "\n<!-- bench checkpoints end -->"))?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

@@ -112,7 +112,7 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     }
     text.push('\n');
     bars::write(&mut text, &judged)?;
-    publish(workspace, options, "cluster", &format!("{text}\n<!-- bench cluster end -->"))?;
+    publish(options, "cluster", &format!("{text}\n<!-- bench cluster end -->"))?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

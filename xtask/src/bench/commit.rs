@@ -79,7 +79,7 @@ impl Committed {
 /// Measures and writes the report; `false` if a bar is missed in a whole run.
 pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let found = measure(&build(workspace, options)?, options.quick)?;
-    publish(workspace, options, "commit", &markdown(options, &found)?)?;
+    publish(options, "commit", &markdown(options, &found)?)?;
     Ok(bars::all_hold(&found.judged()) || options.quick)
 }
 

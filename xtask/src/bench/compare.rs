@@ -76,7 +76,6 @@ fn turn_by_turn<T>(
 
 /// Prints a comparison and writes it to the file that the options name.
 fn tell(
-    workspace: &Workspace,
     options: &Options,
     what: &str,
     builds: &Pair<Build>,
@@ -100,7 +99,7 @@ fn tell(
         write!(text, "\n{}", table.markdown())?;
     }
     write!(text, "\n<!-- bench {name} end -->")?;
-    publish(workspace, options, &name, &text)
+    publish(options, &name, &text)
 }
 
 #[cfg(test)]

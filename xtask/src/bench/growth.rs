@@ -84,15 +84,13 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
     let words = events.map(|events| format!(" --events {events}")).unwrap_or_default();
     let mut archived = Vec::new();
     for store in Store::ALL {
-        for events in [options.events() / 10, options.events()] {
-            eprintln!("{}: archiving {events} events", store.name());
-            let row = on_site(&build, store, options, |site| site.archive(events))?;
-            eprintln!("{row:.2?}");
-            archived.push(row);
-        }
+        eprintln!("{}: archiving {} events", store.name(), options.events());
+        let row = on_site(&build, store, options, |site| site.archive(options.events()))?;
+        eprintln!("{row:.2?}");
+        archived.push(row);
     }
     let command = format!("`cargo xtask bench growth --archival{}{words}`", options_words(common));
-    publish(workspace, common, "archival", &archival::markdown(&command, &archived))?;
+    publish(common, "archival", &archival::markdown(&command, &archived))?;
     let errors: u64 = archived.iter().map(|row| row.errors).sum();
     if options.archival {
         return Ok(without_errors(errors));
@@ -112,7 +110,7 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
         ),
         ("R", "strict Ed25519 verifications/s on one core, measured before each row".to_owned()),
     ];
-    publish(workspace, common, "growth", &markdown(&facts, &rows))?;
+    publish(common, "growth", &markdown(&facts, &rows))?;
     Ok(without_errors(errors + rows.iter().map(|row| row.load.errors).sum::<u64>()))
 }
 

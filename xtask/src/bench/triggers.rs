@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
-use super::builds::Program;
+use super::builds::{Build, Program};
 use super::delivery::{self, Amount, Delivered, Queue};
 use super::load::ask;
 use super::matching::{self, Matched};
@@ -48,7 +48,7 @@ pub(crate) struct TriggersOptions {
     #[command(flatten)]
     pub(super) common: Options,
 
-    /// Compare the builds in this stage alone
+    /// Measure this stage alone; matching and indexing only in a comparison
     #[arg(long, value_enum, value_name = "STAGE")]
     pub(super) only: Option<Stage>,
 }
@@ -111,13 +111,27 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let peer_secs = peer(&modules, &url, &with_peer.contract)?;
     drop(chain);
     let large = index(&build.generator, &anvil, alone)?;
-    let deliver = |(queue, amount)| {
+    let delivered = deliver(&build, options.quick)?;
+    let block = markdown(options, &[with_peer, large], peer_secs, &matched, &delivered)?;
+    publish(options, "triggers", &block)?;
+    Ok(true)
+}
+
+/// `--only deliveries`.
+pub(super) fn run_deliveries(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let mut text = String::from("<!-- bench deliveries begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench triggers --only deliveries{}`", options_words(options))?;
+    writeln!(text, "- Machine: {}", report::machine(&std::env::temp_dir())?)?;
+    write_deliveries(&mut text, &deliver(&build(workspace, options)?, options.quick)?)?;
+    publish(options, "deliveries", &(text + "\n<!-- bench deliveries end -->"))?;
+    Ok(true)
+}
+
+fn deliver(build: &Build, quick: bool) -> Result<Vec<(Queue, Amount, Delivered)>> {
+    let measure = |(queue, amount)| {
         Ok((queue, amount, delivery::measure(&build.node, &build.generator, queue, amount)?))
     };
-    let delivered = deliveries(options.quick).map(deliver).collect::<Result<Vec<_>>>()?;
-    let block = markdown(options, &[with_peer, large], peer_secs, &matched, &delivered)?;
-    publish(workspace, options, "triggers", &block)?;
-    Ok(true)
+    deliveries(quick).map(measure).collect()
 }
 
 /// Indexes `logs` logs of a new chain.
@@ -258,6 +272,11 @@ fn markdown(
         )?;
     }
     matching::write(&mut text, matched)?;
+    write_deliveries(&mut text, delivered)?;
+    Ok(text + "\n<!-- bench triggers end -->")
+}
+
+fn write_deliveries(text: &mut String, delivered: &[(Queue, Amount, Delivered)]) -> Result<()> {
     text.push_str(
         "\nDeliveries: events appended over HTTP to a process that matches them, PostgreSQL, two worker processes, a receiver on \
          the same machine that answers at once. One tenant sends batches of 100, and many send single events. Then some events one \
@@ -274,6 +293,5 @@ fn markdown(
             [&[queue.name()], *flags].concat().join(" ")
         )?;
     }
-    text.push_str("\n<!-- bench triggers end -->");
-    Ok(text)
+    Ok(())
 }

@@ -51,6 +51,6 @@ pub(super) fn run(workspace: &Workspace, options: &Options, build: &Build, secon
     text.push('\n');
     bars::write(&mut text, &judged)?;
     text.push_str("\n<!-- bench agent-languages end -->");
-    publish(workspace, options, "agent-languages", &text)?;
+    publish(options, "agent-languages", &text)?;
     Ok(bars::all_hold(&judged))
 }

@@ -86,14 +86,7 @@ pub(in crate::bench) fn run(workspace: &Workspace, options: &Options) -> Result<
         .facts
         .push(format!("R, strict Ed25519 verifications/s on one core: {verify_rates}{after:.0} after"));
     let together = two_nodes_each(&builds, options, &mut measured.errors)?;
-    tell(
-        workspace,
-        options,
-        "ingest",
-        &builds,
-        &measured.facts,
-        &[measured.load, measured.writer, together],
-    )?;
+    tell(options, "ingest", &builds, &measured.facts, &[measured.load, measured.writer, together])?;
     Ok(without_errors(measured.errors))
 }
 

@@ -44,7 +44,7 @@ pub(in crate::bench) fn commit(workspace: &Workspace, options: &Options) -> Resu
     };
     let mut table = Table::new(&["events"], &COMMITMENTS);
     table.add(pairs.iter().take(1).map(|pair| pair.this.events.to_string()).collect(), &pairs, figures);
-    tell(workspace, options, "commit", &builds, &[], &[table])?;
+    tell(options, "commit", &builds, &[], &[table])?;
     Ok(true)
 }
 
@@ -70,6 +70,6 @@ pub(in crate::bench) fn growth(workspace: &Workspace, options: &GrowthOptions) -
         table.add(vec![store.name().to_owned(), options.events().to_string()], &pairs, figures);
         eprintln!("{}", table.newest());
     }
-    tell(workspace, &options.common, "growth", &builds, &[], &[table])?;
+    tell(&options.common, "growth", &builds, &[], &[table])?;
     Ok(without_errors(errors))
 }

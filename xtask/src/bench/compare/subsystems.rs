@@ -55,7 +55,7 @@ pub(in crate::bench) fn anchor(workspace: &Workspace, options: &Options) -> Resu
     }
     let facts =
         ["Chain: anvil on the same machine, a new one for each run; each build's own generator".to_owned()];
-    tell(workspace, options, "anchor", &builds, &facts, &[table])?;
+    tell(options, "anchor", &builds, &facts, &[table])?;
     Ok(true)
 }
 
@@ -84,7 +84,7 @@ pub(in crate::bench) fn triggers(workspace: &Workspace, options: &TriggersOption
         tables.push(deliveries(&builds, common)?);
     }
     let stage = only.map(|stage| format!(" --only {stage:?}").to_lowercase()).unwrap_or_default();
-    tell(workspace, common, &format!("triggers{stage}"), &builds, &facts, &tables)?;
+    tell(common, &format!("triggers{stage}"), &builds, &facts, &tables)?;
     Ok(true)
 }
 

@@ -25,6 +25,7 @@ pub(super) struct Row {
     bytes_before: f64,
     bytes_after: f64,
     file_bytes: f64,
+    ingest_per_sec: f64,
     ingest_ratio: f64,
     archived_per_sec: f64,
     peak_kib: u64,
@@ -67,13 +68,15 @@ impl Site<'_> {
             None => drop(self.cli(&node, "compact")?),
         }
         node.stop()?;
+        let ingest_per_sec = before.events_per_sec.midpoint(after.events_per_sec);
         Ok(Row {
             store: self.store,
             events,
             bytes_before,
             bytes_after: self.bytes()?.saturating_sub(empty) as f64 / archived,
             file_bytes: file_bytes / archived,
-            ingest_ratio: during.events_per_sec / before.events_per_sec.midpoint(after.events_per_sec),
+            ingest_per_sec,
+            ingest_ratio: during.events_per_sec / ingest_per_sec,
             archived_per_sec,
             peak_kib,
             errors: before.errors + during.errors + after.errors,
@@ -155,7 +158,7 @@ pub(super) fn markdown(command: &str, rows: &[Row]) -> String {
     let mut text = format!(
         "<!-- bench archival begin -->\n\n{command}\n\n\
          | Store | Events | Local bytes per event | After archival | Ratio | File bytes per event | Ingest during archival \
-         | Archived/s | Peak RSS, MiB |\n|---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
+         | Archived/s | Ratio to ingest | Peak RSS, MiB |\n|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
     );
     for Row {
         store,
@@ -163,6 +166,7 @@ pub(super) fn markdown(command: &str, rows: &[Row]) -> String {
         bytes_before,
         bytes_after,
         file_bytes,
+        ingest_per_sec,
         ingest_ratio,
         archived_per_sec,
         peak_kib,
@@ -173,9 +177,10 @@ pub(super) fn markdown(command: &str, rows: &[Row]) -> String {
         let _ = writeln!(
             text,
             "| {} | {events} | {bytes_before:.0} | {bytes_after:.0} | {:.2} | {file_bytes:.0} | {ingest_ratio:.2} \
-             | {archived_per_sec:.0} | {} |",
+             | {archived_per_sec:.0} | {:.2} | {} |",
             store.name(),
             bytes_after / bytes_before,
+            archived_per_sec / ingest_per_sec,
             peak_kib / 1024
         );
     }
