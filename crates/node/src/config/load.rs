@@ -76,6 +76,7 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// The problems of a legacy settings file, each with the file's name and the line of its setting.
+    #[cfg(any(feature = "agents", feature = "chain"))]
     pub(super) fn in_file(file: Option<&Path>, problems: Vec<String>) -> Self {
         let place = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
         Self::Problems(
@@ -241,6 +242,7 @@ pub(super) fn parse(path: &Path) -> Result<Value, ConfigError> {
 }
 
 /// The tables of a legacy settings file, with variables expanded.
+#[cfg(any(feature = "agents", feature = "casper", feature = "chain"))]
 pub(super) fn parse_expanded(path: &Path, source: &dyn Source) -> Result<Value, ConfigError> {
     let mut tables = parse(path)?;
     expand_within(&mut tables, "", source)?;
