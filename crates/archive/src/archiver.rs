@@ -12,9 +12,7 @@ use bowline_line::{CommitError, CommitRange};
 use bowline_records::names;
 use bowline_runtime::compute;
 use bowline_store::archive::{self, Segment, VerifiedSegment};
-use bowline_store::{
-    CommitmentOrigin, CursorRecord, Engine, Lease, ReadQuery, StoreError, StoredEvent, StoredReceipt,
-};
+use bowline_store::{CommitmentOrigin, CursorRecord, Engine, Lease, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, public_tenant};
 use futures_util::future::BoxFuture;
 use metrics::counter;
@@ -88,7 +86,7 @@ impl Archiver {
                 done = segment.end;
                 // In a bucket that locks its versions, each needless upload would stay.
                 if !archive::has_current_erasures(&self.engine(), &segment).await? {
-                    self.upload(&segment, Vec::new(), lease.clone()).await?;
+                    self.upload(&segment, lease.clone()).await?;
                 }
                 let deleted = archive::files(&self.engine())?.delete_previous_versions(&segment.name).await;
                 result = result.and(deleted.map_err(StoreError::Unavailable));
@@ -140,12 +138,12 @@ impl Archiver {
         for prepare in &self.before_removal {
             prepare(engine.clone(), &events).await?;
         }
-        let receipts = events.into_iter().map(|event| event.receipt).collect();
+        drop(events);
         if let Some(unfinished) = unfinished {
             segment.name = unfinished.name;
         }
         archive::begin(&engine, lease.clone(), segment.clone()).await?;
-        let verified = self.upload(&segment, receipts, lease.clone()).await?;
+        let verified = self.upload(&segment, lease.clone()).await?;
         let bytes = verified.bytes();
         archive::finish(&engine, lease, verified, keeps_copy).await?;
         counter!(crate::metrics::EVENTS).increment(segment.event_count());
@@ -184,19 +182,13 @@ impl Archiver {
         archive::segment_at(&self.engine(), stream, through).await
     }
 
-    async fn upload(
-        &self,
-        segment: &Segment,
-        receipts: Vec<StoredReceipt>,
-        lease: Lease,
-    ) -> Result<VerifiedSegment, StoreError> {
+    async fn upload(&self, segment: &Segment, lease: Lease) -> Result<VerifiedSegment, StoreError> {
         let (engine, stream) = (self.engine(), segment.stream);
         let files = archive::files(&engine)?;
         // Read before the events: a rewrite for a later erasure then makes this upload fail.
         let revision = files.revision(&segment.name).await.map_err(|problem| segment.unavailable(problem))?;
         let head = self.line.store.head(stream).await?.map_or(0, |head| head.head);
-        let export = Export::begin(self.line.clone(), stream, segment.start..=segment.end, head).await?;
-        let mut export = export.with_receipts(receipts);
+        let mut export = Export::begin(self.line.clone(), stream, segment.start..=segment.end, head).await?;
         let mut text = Vec::new();
         while let Some(piece) = export.next_piece().await? {
             text.extend(piece);

@@ -3,22 +3,20 @@
 //! The header has the lowest format version that the range is known to allow, so that older verifiers can read the file. If an
 //! erasure then needs a version or a key that the header lacks, the export fails and can be repeated.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bowline_store::{
-    AgentKeyName, ReadQuery, StoreError, StoredEvent, StoredReceipt, archive, erasures, key_bundles,
-    key_successions,
+    AgentKeyName, ReadQuery, StoreError, StoredEvent, archive, erasures, key_bundles, key_successions,
 };
 use bowline_tlog::Evidence;
 use bowline_types::{AgentId, StreamId, public_tenant};
 use bowline_ves::erasure::{self, ErasureError};
 use bowline_ves::{
-    AgentPublicKey, Envelope, ExportHeader, ExportWriter, ExportedKey, Hash, SequencerKeyRecord,
-    SequencerSigner,
+    AgentPublicKey, Envelope, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord, SequencerSigner,
 };
 
 use crate::export_chain::ChainReader;
@@ -45,8 +43,6 @@ pub struct Export {
     writer: Option<ExportWriter<Sink>>,
     chain: ChainReader,
     known_keys: HashSet<(AgentId, u32)>,
-    /// Receipts that need not be signed again, by their hash.
-    receipts: HashMap<Hash, StoredReceipt>,
     /// The log and the size of the file's checkpoint, if it has one.
     checkpoint: Option<(Arc<dyn CheckpointLog>, u64)>,
 }
@@ -152,18 +148,8 @@ impl Export {
             writer,
             chain,
             known_keys,
-            receipts: HashMap::new(),
             checkpoint,
         })
-    }
-
-    /// Uses receipts that the caller has already signed. The events are still read, so a later erasure applies.
-    #[must_use]
-    pub fn with_receipts(self, receipts: Vec<StoredReceipt>) -> Self {
-        Self {
-            receipts: receipts.into_iter().map(|receipt| (receipt.receipt_hash, receipt)).collect(),
-            ..self
-        }
     }
 
     /// The next whole lines of the file; `None` after the last. An export cannot continue after an error.
@@ -190,12 +176,7 @@ impl Export {
         let mut query = ReadQuery::from(self.stream, self.next, PIECE_ITEMS);
         query.to = Some(self.end);
         query.bytes_max = PIECE_BYTES;
-        let mut events = self.line.reader.read(query).await?.events;
-        for event in &mut events {
-            if let Some(signed) = self.receipts.remove(&event.receipt.receipt_hash) {
-                event.receipt = signed;
-            }
-        }
+        let events = self.line.reader.read(query).await?.events;
         let events = Handle::with_receipts_by(Arc::clone(&self.signer), events).await?;
         let last = events.last().ok_or(Broken::Missing(self.next))?;
         self.next = last.receipt.sequence_number + 1;
