@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(staff(&Ok(steps(all).unwrap())).status, Status::Ok);
         let found = staff(&Ok(steps(vec![person(r#"["REQUESTER","SENIOR_APPROVER"]"#)]).unwrap()));
         assert_eq!(found.status, Status::Warn);
-        assert!(found.cause.contains("Purchase Approval: `Escalate` needs 1 people"), "{found:?}");
+        assert!(found.cause.contains("Purchase Approval: `Escalate` needs 1 person"), "{found:?}");
         assert_eq!(staff(&Err("no store".to_owned())).status, Status::Skipped);
         assert_eq!(lacking_steps(&Staffing::default()).unwrap(), None);
     }

@@ -54,8 +54,9 @@ impl Definition {
             let able = able + usize::from(!needs_wallet && required_roles.contains(MACHINE));
             (!required_roles.is_empty() && able < *quorum as usize).then(|| {
                 let roles: Vec<&str> = required_roles.iter().map(String::as_str).collect();
+                let people = if *quorum == 1 { "person" } else { "people" };
                 let message = format!(
-                    "`{name}` needs {quorum} people with {wallet}one of the roles {}; eligible people: {able}",
+                    "`{name}` needs {quorum} {people} with {wallet}one of the roles {}; eligible people: {able}",
                     roles.join(", ")
                 );
                 Problem::new(format!("transitions[{index}].requiredRoles"), message)
