@@ -32,10 +32,9 @@ pub trait BudgetStore: Debug + Send + Sync + 'static {
     /// The budget of that name.
     async fn budget(&self, name: &str) -> Result<Option<BudgetRecord>, StoreError>;
 
-    /// Puts a budget in the place of the version `expected`, or where there is none; answers whether it did.
+    /// Replaces the version `expected`, or inserts the budget if that is `None`. Returns whether it was written.
     ///
-    /// Of several that expect the same version, one succeeds. A new budget makes room: some that expired before
-    /// `now` are removed.
+    /// Only one of several concurrent callers succeeds. An insert also deletes some budgets that expired before `now`.
     async fn swap_budget(
         &self,
         budget: BudgetRecord,
