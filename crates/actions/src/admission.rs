@@ -11,6 +11,7 @@ use bowline_causation::calls::{CallError, CallRequest, CallState, call_id};
 use bowline_causation::{ActionError, CausedBy, NewEvent, names};
 use bowline_schemas::InputSchema;
 use bowline_store::StoreError;
+use bowline_store::continuity::await_standby;
 use bowline_types::{AgentId, json_tree_bytes};
 use bowline_ves::canonicalize;
 use bowline_workflow::hash_of;
@@ -49,7 +50,11 @@ impl Service {
         let (tenant_id, id) = (new.tenant_id, call_id(new.tenant_id, &new.action, &new.caller, &new.key));
         // A repetition must succeed whatever has happened to the definition.
         match self.load(tenant_id, id).await {
-            Ok(call) => return require_same(&new, &self.request(&call).await?).map(|()| call),
+            Ok(call) => {
+                require_same(&new, &self.request(&call).await?)?;
+                await_standby(&self.engine).await?;
+                return Ok(call);
+            }
             Err(CallError::NotFound(_)) => {}
             Err(error) => return Err(error),
         }

@@ -5,6 +5,7 @@
 
 use bowline_causation::CausedBy;
 use bowline_store::StoreError;
+use bowline_store::continuity::await_standby;
 use bowline_types::{EventId, Timestamp, parse_foreign};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -132,6 +133,7 @@ impl Desk {
             let message = "this Idempotency-Key was already used for a request with a different workflow, title or data";
             return Err(Refusal::new(409, "IDEMPOTENCY_KEY_REUSED", message).with(json!({ "id": id })));
         }
+        await_standby(&self.line().store.engine()).await?;
         self.instance(caller, id).await.map(Some)
     }
 }

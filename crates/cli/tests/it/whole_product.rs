@@ -35,7 +35,7 @@ async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
     let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
     assert_passes(
         &topology,
-        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event loses_an_attempt only_approved doubtful edits_and bypassed passkey imported control.",
+        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event repeated_key loses_an_attempt only_approved doubtful edits_and bypassed passkey imported control.",
     )
     .await;
 }

@@ -19,8 +19,10 @@ pub use self::epochs::Epoch;
 pub use self::gate::Gate;
 pub use self::ledger::Ledger;
 pub use self::marks::Mark;
+pub(crate) use self::server::AWAIT_STANDBY;
 pub use self::server::{
-    EpochLock, Replication, Server, ServerIdentity, Timeline, lock, replication, server, timeline,
+    EpochLock, Replication, Server, ServerIdentity, Timeline, await_standby, lock, replication, server,
+    timeline,
 };
 use crate::{ChangeKind, Engine, LineStore};
 

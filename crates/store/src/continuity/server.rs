@@ -9,7 +9,12 @@ use sqlx::PgConnection;
 
 use crate::postgres::MIGRATION_LOCK;
 use crate::postgres::error::refuse;
+use crate::sql::sql;
 use crate::{Diagnostics, Engine, Reader, StoreError};
+
+/// Makes a transaction's commit wait for the synchronous standbys, even if it changes no row.
+pub(crate) const AWAIT_STANDBY: &str = "SELECT pg_logical_emit_message(true, 'bowline', '')
+     WHERE current_setting('synchronous_standby_names') <> ''";
 
 /// Identifies one physical copy of the tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +116,15 @@ pub async fn timeline(engine: &Engine) -> Result<Option<Timeline>, StoreError> {
     let row =
         sqlx::query_as(sql).fetch_optional(store.connections()?).await.map_err(|error| refuse(&error))?;
     Ok(row.map(|(id, is_synchronous)| Timeline { id, is_synchronous }))
+}
+
+/// Waits until the synchronous standbys have every visible commit. Call it before acknowledging a repeated request: a commit
+/// whose wait was interrupted is visible, but not replicated.
+pub async fn await_standby(engine: &Engine) -> Result<(), StoreError> {
+    if let Engine::Postgres(_) = engine {
+        sql(AWAIT_STANDBY).change(engine).await?;
+    }
+    Ok(())
 }
 
 /// Reads a primary's replication settings; `None` on SQLite.

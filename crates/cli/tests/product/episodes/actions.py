@@ -1,7 +1,7 @@
 """Calls of named actions: approved, rejected, cancelled, redefined, lost in flight, erased and restored."""
 
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from itertools import pairwise
 
 from deployment import ADMIN_KEY, check, until
@@ -305,6 +305,38 @@ def episode_alone_a_failover_that_loses_an_attempt_does_not_repeat_it(org):
 
 
 episode_alone_a_failover_that_loses_an_attempt_does_not_repeat_it.topologies = ("postgres-cluster",)
+
+
+def episode_alone_a_repeated_key_waits_for_the_standby(org):
+    site, receiver = org.site, org.receiver(deduplicates=False)
+    org.apply(workflows=[WORKFLOW])
+    define(org, receiver)
+    headers = {"X-API-Key": ADMIN_KEY, "X-Organization-ID": org.id, "Idempotency-Key": "1"}
+    workflow_id = org.id_of("/approvals/api/v1/workflows", "Purchase")
+    repeats = {
+        "/api/v1/actions/refund/calls": {"arguments": {"amount": 1}, "idempotency_key": "1"},
+        REQUESTS: {"workflowId": workflow_id, "title": "Order", "data": {}},
+    }
+    ends(org, call(org, 1), "succeeded")
+    for path, body in repeats.items():
+        org.api("POST", path, body, headers)
+    site.database.kill(site.database.standby)
+    with ThreadPoolExecutor() as pool:
+        responses = {path: pool.submit(site.nodes[0].request, "POST", path, body, headers) for path, body in repeats.items()}
+        try:
+            done, _ = wait(responses.values(), timeout=2)
+        finally:
+            site.database.launch(site.database.standby)
+    site.wait_until_ready()
+    early = [path for path, response in responses.items() if response in done and response.result()[0] in (200, 201)]
+    check(not early, f"acknowledged without a standby: {early}")
+    yield
+    for path, body in repeats.items():
+        org.api("POST", path, body, headers)
+    sent(receiver, 1)
+
+
+episode_alone_a_repeated_key_waits_for_the_standby.topologies = ("postgres-cluster",)
 
 
 def episode_alone_a_call_awaits_finality(org):

@@ -263,11 +263,8 @@ impl Append {
         }
         let rows = &sequenced.rows[..];
         if rows.is_empty() {
-            // A commit whose wait for the standby was interrupted is visible, but not replicated. Before its events are
-            // acknowledged as replays, this commit waits for the standby instead.
-            const AWAIT_STANDBY: &str = "SELECT pg_logical_emit_message(true, 'bowline', '')
-                 WHERE current_setting('synchronous_standby_names') <> ''";
-            sqlx::query(AWAIT_STANDBY).execute(connection).await?;
+            // All events are replays, and the first commit may not be replicated yet.
+            sqlx::query(crate::continuity::AWAIT_STANDBY).execute(connection).await?;
             return Ok(Written::All);
         }
         let event = |row: &Row| &batch[row.index];
