@@ -25,6 +25,7 @@ use uuid::Uuid;
 use crate::admission::Admission;
 use crate::lifecycle::{CallRecord, Outcome};
 use crate::responses::ActionSettings;
+use crate::tables::groups::EnqueueGroups;
 use crate::tables::{actions, calls, documents};
 use crate::transitions::Request;
 
@@ -37,6 +38,7 @@ pub(crate) struct Service {
     pub(crate) automation: Automation,
     pub(crate) engine: Engine,
     pub(crate) admission: Admission,
+    pub(crate) groups: EnqueueGroups,
     /// The calls that this process ends.
     pub(crate) ended: broadcast::Sender<Uuid>,
     jobs: Arc<dyn JobStore>,
@@ -46,7 +48,14 @@ impl Service {
     pub(crate) fn new(automation: Automation) -> Self {
         let engine = automation.journal().line().store.engine();
         let jobs = bowline_deliveries::tables::open(&engine);
-        Self { automation, engine, admission: Admission::default(), ended: broadcast::Sender::new(256), jobs }
+        Self {
+            automation,
+            engine,
+            admission: Admission::default(),
+            groups: EnqueueGroups::default(),
+            ended: broadcast::Sender::new(256),
+            jobs,
+        }
     }
 
     pub(crate) fn journal(&self) -> &Journal {

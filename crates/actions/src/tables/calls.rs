@@ -50,38 +50,45 @@ pub(crate) async fn get(
 
 /// Inserts revision 1, or replaces the previous revision. Returns false if another writer was faster.
 pub(crate) async fn save(engine: &Engine, call: &CallRecord, change: JobChange) -> Result<bool, StoreError> {
-    const SQL: &str = "INSERT INTO action_calls VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
-        ON CONFLICT (call_id) DO UPDATE SET revision = $8, state = $9, has_pending = $10, details = $11
-        WHERE action_calls.revision = $8 - 1";
-    let upsert = sql(SQL)
-        .bind(call.id)
-        .bind(call.tenant_id)
-        .bind(action_id(call.tenant_id, &call.action))
-        .bind(call.version_id)
-        .bind(call.story_id.uuid())
-        .bind(&call.caller)
-        .bind(call.created_at.micros())
-        .bind(call.revision)
-        .bind(call.state.as_str())
-        .bind(i64::from(call.pending.is_some()))
-        .bind(json!(call).to_string());
-    let (job, id, now) = ([job_of(call)], call.id, call.updated_at);
+    let (id, now) = (call.id, call.updated_at);
+    match (change, engine) {
+        (JobChange::Enqueue, _) => Ok(enqueue(engine, vec![call.clone()]).await? == [true]),
+        (JobChange::Keep, Engine::Postgres(_)) => Ok(!upsert(call).autocommit(engine).await?.is_empty()),
+        _ => {
+            let upsert = upsert(call);
+            let saved = engine.transact_grouped(move |tx| {
+                Box::pin(async move {
+                    let is_saved = upsert.execute(tx).await? > 0;
+                    if is_saved && change == JobChange::Withdraw {
+                        control::withdraw(tx, id, now).await?;
+                    }
+                    Ok(is_saved)
+                })
+            });
+            saved.await
+        }
+    }
+}
+
+/// [`save`] with [`JobChange::Enqueue`] for several calls in one transaction.
+pub(super) async fn enqueue(engine: &Engine, calls: Vec<CallRecord>) -> Result<Vec<bool>, StoreError> {
+    let Some(now) = calls.iter().map(|call| call.updated_at).max() else { return Ok(Vec::new()) };
+    let (upserts, mut new): (Vec<_>, Vec<_>) = calls.iter().map(|call| (upsert(call), job_of(call))).unzip();
     let saved = engine.transact_grouped(move |tx| {
         Box::pin(async move {
-            let tags =
-                if change == JobChange::Enqueue { Some(jobs::lock_tags(tx, &job).await?) } else { None };
-            if upsert.execute(tx).await? == 0 {
-                return Ok(false);
+            let (tags, mut saved) = (jobs::lock_tags(tx, &new).await?, Vec::new());
+            for upsert in upserts {
+                saved.push(upsert.execute(tx).await? > 0);
             }
-            if change == JobChange::Withdraw {
-                control::withdraw(tx, id, now).await?;
-            } else if let Some(tags) = tags
-                && jobs::insert(tx, tags, &job, now).await? == 0
-                && control::revive(tx, id, now).await?
-            {
-                tx.raise(JOBS);
+            new = new.into_iter().zip(&saved).filter_map(|(job, is_saved)| is_saved.then_some(job)).collect();
+            if !new.is_empty() && jobs::insert(tx, tags, &new, now).await? < new.len() as u64 {
+                for job in &new {
+                    if control::revive(tx, job.job_id, now).await? {
+                        tx.raise(JOBS);
+                    }
+                }
             }
-            Ok(true)
+            Ok(saved)
         })
     });
     saved.await
@@ -143,6 +150,24 @@ pub(crate) async fn unsettled(
     };
     read(engine, select(&format!("{condition} AND call_id > $1 ORDER BY call_id LIMIT 100")).bind(after))
         .await
+}
+
+fn upsert(call: &CallRecord) -> Statement {
+    const SQL: &str = "INSERT INTO action_calls VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
+        ON CONFLICT (call_id) DO UPDATE SET revision = $8, state = $9, has_pending = $10, details = $11
+        WHERE action_calls.revision = $8 - 1 RETURNING revision";
+    sql(SQL)
+        .bind(call.id)
+        .bind(call.tenant_id)
+        .bind(action_id(call.tenant_id, &call.action))
+        .bind(call.version_id)
+        .bind(call.story_id.uuid())
+        .bind(&call.caller)
+        .bind(call.created_at.micros())
+        .bind(call.revision)
+        .bind(call.state.as_str())
+        .bind(i64::from(call.pending.is_some()))
+        .bind(json!(call).to_string())
 }
 
 fn select(condition: &str) -> Statement {

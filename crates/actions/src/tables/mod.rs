@@ -6,6 +6,7 @@ pub(crate) mod access;
 pub(crate) mod actions;
 pub(crate) mod calls;
 pub(crate) mod documents;
+pub(crate) mod groups;
 
 use bowline_store::{Migration, migrations};
 
