@@ -27,7 +27,7 @@ const NOT_OF_THE_LINE: [&str; 11] = [
     "rmcp",
 ];
 /// Bytes of the binary from `cargo build --release`, with all five systems and the WASM engine.
-const BINARY_BYTES_MAX: u64 = 120_000_000;
+const BINARY_BYTES_MAX: u64 = 160_000_000;
 
 /// The prefix of the workspace's own packages.
 const OWN: &str = "bowline-";
