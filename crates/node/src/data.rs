@@ -77,6 +77,9 @@ struct SequencerFile {
 }
 
 impl DataFolder {
+    /// The command line's default organization and store. It is not a secret, but is backed up with the key files.
+    pub const CLI_DEFAULTS_FILE: &str = "cli.json";
+
     /// The files that hold secrets: the node's own, and those of parts, also of parts that this binary was built without.
     pub fn key_files() -> impl Iterator<Item = &'static str> {
         let of_parts = parts().iter().flat_map(|part| part.key_files());

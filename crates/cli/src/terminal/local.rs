@@ -9,6 +9,7 @@ use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use bowline_node::DataFolder;
 use bowline_types::{AgentId, StoreId, StreamId, TenantId};
 use bowline_ves::SecretKey;
 use serde::de::DeserializeOwned;
@@ -53,7 +54,7 @@ impl Remembered {
     }
 
     fn path(data: &Path) -> PathBuf {
-        data.join("cli.json")
+        data.join(DataFolder::CLI_DEFAULTS_FILE)
     }
 }
 

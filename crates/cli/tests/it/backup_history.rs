@@ -164,3 +164,26 @@ pub(crate) async fn a_rejected_restore_places_no_keys_and_a_differing_key_is_rep
     let restored = operate(&site, &format!("{restore} --accept-findings")).await;
     assert!(restored.must(0).stderr.contains("sequencer.key was kept and differs"), "{restored:?}");
 }
+
+pub(crate) async fn a_lost_data_folder_gets_its_default_stream_back(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    assert_eq!(author.ingest(&node.api(), &[author.event("{}")]).await.sequence_end, Some(1));
+    stop(node).await;
+    let defaults = format!("{}\n", json!(author.stream));
+    site.write("data/cli.json", &defaults);
+    operate(&site, "backup create --destination without").await.must(0);
+    operate(&site, "backup create --include-keys --destination with").await.must(0);
+
+    let restored = operate(&site, "backup restore --replace --destination with --data fresh").await;
+    assert!(!restored.must(0).stderr.contains("cli.json"), "{restored:?}");
+    assert_eq!(fs::read_to_string(site.path("fresh/cli.json")).ok(), Some(defaults));
+
+    let restored = operate(&site, "backup restore --replace --destination without --data bare").await;
+    assert!(restored.must(0).stderr.contains("no default organization"), "{restored:?}");
+
+    fs::create_dir(site.path("other")).unwrap();
+    site.write("other/cli.json", "{}");
+    let restored = operate(&site, "backup restore --replace --destination with --data other").await;
+    assert!(restored.must(0).stderr.contains("cli.json was kept and differs"), "{restored:?}");
+}

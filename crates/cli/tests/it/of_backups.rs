@@ -11,6 +11,7 @@ on_both! {
         every_released_backup_verifies_and_restores,
         a_rollback_restores_the_old_schema_and_can_be_upgraded_again,
         an_imperfect_backup_is_restored_only_on_request,
+        a_lost_data_folder_gets_its_default_stream_back,
     }
     file_faults {
         the_backup_of_a_node_that_joined_from_a_snapshot_starts_alone,

@@ -138,6 +138,16 @@ async fn write(
         for name in DataFolder::key_files() {
             manifest.files.extend(write_key(target, &manifest.id, data, name).await?);
         }
+        let name = DataFolder::CLI_DEFAULTS_FILE;
+        match write_key(target, &manifest.id, data, name).await {
+            // Another user's command may have created it, and the node does not need it.
+            Err(BackupError::Io { path, cause })
+                if path == data.join(name) && cause.kind() == std::io::ErrorKind::PermissionDenied =>
+            {
+                tracing::warn!(component = "backup", path = %path.display(), "The backup omits an unreadable file");
+            }
+            written => manifest.files.extend(written?),
+        }
     }
     // The pause is reported to the caller, and is not part of the stored format.
     let mut stored = manifest.clone();

@@ -12,6 +12,7 @@ use bowline_ves::Hash;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{BackupError, files};
+use crate::data::DataFolder;
 
 /// The manifest's name; a backup without it does not exist.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
@@ -168,7 +169,7 @@ pub enum FileRole {
         /// How many rows.
         rows: u64,
     },
-    /// A secret of the data folder.
+    /// A secret of the data folder, or the command line's defaults. Readers skip names that they do not know.
     Key,
     /// A file that a part keeps beside the store.
     Part {
@@ -294,7 +295,9 @@ impl Manifest {
 
     /// Whether it holds keys.
     pub fn has_keys(&self) -> bool {
-        self.files.iter().any(|file| file.role == FileRole::Key)
+        self.files
+            .iter()
+            .any(|file| file.role == FileRole::Key && !file.is_key(DataFolder::CLI_DEFAULTS_FILE))
     }
 }
 

@@ -401,7 +401,8 @@ async fn place_keys(
     // All are read first: a key left behind by a rejected backup would take precedence in the next restore.
     let mut intact = Vec::new();
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
-        let Some(name) = DataFolder::key_files().find(|name| file.is_key(name)) else {
+        let mut names = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]);
+        let Some(name) = names.find(|name| file.is_key(name)) else {
             continue;
         };
         let mut text = Vec::new();

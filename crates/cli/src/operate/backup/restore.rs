@@ -3,11 +3,12 @@
 //! An existing store is replaced only with `--replace`, and set aside. What it knew of revoked keys is carried over; where that
 //! is not possible, the output says so and names the commands that revoke keys.
 
+use std::fs;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bowline_node::{
-    BackupError, BackupId, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_member_backup,
+    BackupError, BackupId, DataFolder, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_member_backup,
 };
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_store::{EndedKeys, KeyEnds};
@@ -64,6 +65,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         Some(url) => RestoreTo::Database { url, application_name: config.application_name() },
         None => RestoreTo::DataFolder,
     };
+    let was_empty = !fs::read_dir(&config.data).is_ok_and(|mut entries| entries.next().is_some());
     let restore = RestoreOptions {
         id: options.id,
         to,
@@ -99,6 +101,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         }
     }
     let restored = restored.map_err(refused)?;
+    if (was_empty || restored.aside.is_none()) && !restored.manifest.streams.is_empty() {
+        warn_of_missing_defaults(&config.data);
+    }
     let is_member = restored.parts.iter().any(|placed| placed.part == "cluster");
     let reported = report(context, restored);
     if is_member && matches!(restore.to, RestoreTo::DataFolder) && !context.is_json() {
@@ -111,6 +116,15 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         );
     }
     reported
+}
+
+/// Without the defaults of the lost data folder, commands would use a new, empty organization.
+fn warn_of_missing_defaults(data: &Path) {
+    if !data.join(DataFolder::CLI_DEFAULTS_FILE).exists() {
+        output::talk(
+            "warning: the data folder has no default organization (cli.json); pass --organization or --tenant with an ID from `bowline head`",
+        );
+    }
 }
 
 fn report(context: &Context, restored: Restored) -> Outcome {
