@@ -37,7 +37,7 @@ const ORGANIZATION: &str = "x-organization-id";
 /// The organization of a request.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct OrganizationArgs {
-    /// The organization [default: the key's own; with an administrator's key, lists cover all and `create` uses this machine's]
+    /// The organization [default: the key's own; with an administrator's key, this machine's, or all in lists that span organizations]
     #[arg(long, value_name = "UUID", env = "BOWLINE_ORGANIZATION")]
     organization: Option<TenantId>,
 }

@@ -226,9 +226,10 @@ fn select(current: &Approval, verb: Verb) -> Result<u8, Failure> {
     match meant.as_slice() {
         [only] => Ok(only.to_state),
         [] => {
+            let status = &current.status;
             let reason =
                 current.blocked_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            Err(Failure::no(format!("you may not take this action in the approval's current state{reason}"))
+            Err(Failure::no(format!("you may not take this action on a request that is {status}{reason}"))
                 .next(format!(
                     "view it with `bowline approvals instances {}`; pass --to STATE to get the node's reason. To decide as a \
                      person, pass the token of `bowline approvals sign-in` in --api-key",

@@ -79,16 +79,17 @@ fn hint(error: &ApiError, program: &Program) -> Hint {
             Some(_) if *program == BOWLINE => hint_by_code(code),
             // Those hints are about options of single commands, which other programs lack.
             Some(_) => Hint::None,
-            None => retention_remedy(code)
+            None => own_remedy(code)
                 .map_or_else(|| hint_by_status(*status, program), |words| Hint::Instead(words.to_owned())),
         },
     }
 }
 
-fn retention_remedy(code: &str) -> Option<&'static str> {
+fn own_remedy(code: &str) -> Option<&'static str> {
     match code {
         "ARCHIVE_UNAVAILABLE" => Some("the node's log or `bowline archive verify` shows the cause"),
         "APPROVAL_ERASED" => Some("`bowline stories show ID` has what remains"),
+        "NOT_FOUND" => Some("check the ID, and that this person or key may see it"),
         "LEGAL_HOLD" => Some("see `bowline holds list`; erase again once the hold is released"),
         "ENTITY_NOT_FOUND" => {
             Some("check the entity's type and ID, which are case-sensitive, and --tenant and --store")
