@@ -1,10 +1,21 @@
 #!/usr/bin/env bash
-# Makes `.env` of `.env.example` with fresh secrets. It never touches a `.env` that is there.
+# Usage: make-env.sh [EXAMPLE OUTPUT]
+#
+# Copies EXAMPLE to OUTPUT with new secrets, and never overwrites a file. The defaults are the checkout's `.env.example` and `.env`.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+case $# in
+    0) cd "$(dirname "${BASH_SOURCE[0]}")/.." ;;
+    2) ;;
+    *) echo "usage: $0 [EXAMPLE OUTPUT]" >&2; exit 2 ;;
+esac
+example=${1:-.env.example} output=${2:-.env}
 
-if [ -e .env ]; then
-    echo ".env is there already and stays as it is; secrets are changed by hand" >&2
+if [ ! -r "$example" ]; then
+    echo "cannot read $example; usage: $0 [EXAMPLE OUTPUT]" >&2
+    exit 2
+fi
+if [ -e "$output" ]; then
+    echo "$output is there already and stays as it is; secrets are changed by hand" >&2
     exit 1
 fi
 secret() { od -An -tx1 -N32 /dev/urandom | tr -d ' \n'; }
@@ -17,6 +28,6 @@ sed -e "s|^POSTGRES_PASSWORD=.*|POSTGRES_PASSWORD=$password|" \
     -e "s|^VES_SEQUENCER_ID=.*|VES_SEQUENCER_ID=$(cat /proc/sys/kernel/random/uuid)|" \
     -e "s|^VES_SEQUENCER_SIGNING_KEY=.*|VES_SEQUENCER_SIGNING_KEY=$(secret)|" \
     -e "s|^BOWLINE_SECRETS_KEY=.*|BOWLINE_SECRETS_KEY=$(secret)|" \
-    .env.example > .env.tmp
-mv .env.tmp .env
-echo "made .env, readable by you alone; keep a copy of it in a safe place"
+    "$example" > "$output.tmp"
+mv "$output.tmp" "$output"
+echo "made $output, readable by you alone; keep a copy of it in a safe place"

@@ -97,6 +97,7 @@ fn files(source: &Source<'_>) -> Result<Tree> {
     tree.file(&format!("{DOCS}/changelog.gz"), 0o644, tools::gzip(&source.file("CHANGELOG.md")?)?);
     tree.file(&format!("{DOCS}/README.systemd.md"), 0o644, source.file(&format!("{UNITS}/README.md"))?);
     tree.file(&format!("{DOCS}/examples/bowline.env"), 0o644, source.file(".env.example")?);
+    tree.file(&format!("{DOCS}/examples/make-env.sh"), 0o755, source.file("scripts/make-env.sh")?);
     tree.file(&format!("{DOCS}/examples/caxton.yaml"), 0o644, source.file("config/caxton.yaml")?);
     Ok(tree)
 }
@@ -184,6 +185,7 @@ mod tests {
             "usr/lib/systemd/system/caxton.service",
             "usr/share/doc/bowline/copyright",
             "usr/share/doc/bowline/examples/caxton.yaml",
+            "usr/share/doc/bowline/examples/make-env.sh",
         ] {
             assert!(paths.contains(&path), "{path} is not in {paths:?}");
         }
