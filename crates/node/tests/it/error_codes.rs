@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::path::Path;
 
 use bowline_types::Code;
 
@@ -25,6 +26,7 @@ fn the_reference_of_error_codes_is_current() {
         writeln!(page, "| `{code}` | {} | {} | {} |", code.number(), code.http_status(), meaning(code))
             .unwrap();
     }
+    page.push_str(&stored[stored.find("\n## Approvals").unwrap()..]);
     if std::env::var_os("BOWLINE_WRITE_ERRORS").is_some() {
         return fs::write(PAGE, page).unwrap();
     }
@@ -33,4 +35,36 @@ fn the_reference_of_error_codes_is_current() {
         page == stored,
         "run this test with BOWLINE_WRITE_ERRORS=1; the first difference: {difference:#?}"
     );
+}
+
+/// The literal codes in a crate's source that follow a text for which `introduces` holds.
+fn codes_in(path: &Path, introduces: fn(&str) -> bool) -> Vec<String> {
+    if path.is_dir() {
+        let entries = fs::read_dir(path).unwrap();
+        return entries.flat_map(|entry| codes_in(&entry.unwrap().path(), introduces)).collect();
+    }
+    let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
+    let pieces: Vec<_> = text.split("#[cfg(test)]").next().unwrap().split('"').collect();
+    let is_code = |word: &str| !word.is_empty() && word.bytes().all(|c| c.is_ascii_uppercase() || c == b'_');
+    let found = pieces.windows(2).filter(|pair| introduces(pair[0].trim_end()) && is_code(pair[1]));
+    found.map(|pair| pair[1].to_owned()).collect()
+}
+
+#[test]
+fn the_reference_has_the_codes_of_approvals_calls_and_deliveries() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let page = fs::read_to_string(PAGE).unwrap();
+    let (responses, outcomes) = page.split_once("\n## Calls and deliveries").unwrap();
+    let is_status =
+        |text: &str| text.strip_suffix(',').is_some_and(|text| text.ends_with(|c: char| c.is_ascii_digit()));
+    let is_problem = |text: &str| text.ends_with("CallProblem::new(");
+    for (section, codes) in [
+        (responses, codes_in(&crates.join("approvals/src"), is_status)),
+        (outcomes, codes_in(&crates.join("actions/src"), is_problem)),
+        (outcomes, codes_in(&crates.join("deliveries/src/outcome.rs"), |text| text.ends_with("=>"))),
+    ] {
+        assert!(codes.len() > 10, "the search no longer finds the codes: {codes:?}");
+        let missing: Vec<_> = codes.iter().filter(|code| !section.contains(&format!("`{code}`"))).collect();
+        assert!(missing.is_empty(), "errors.md lacks {missing:?}");
+    }
 }
