@@ -122,7 +122,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
 fn warn_of_missing_defaults(data: &Path) {
     if !data.join(DataFolder::CLI_DEFAULTS_FILE).exists() {
         output::talk(
-            "warning: the data folder has no default organization (cli.json); pass --organization or --tenant with an ID from `bowline head`",
+            "warning: the data folder has no default organization (cli.json); pass --organization or --tenant with an ID from `bowline head --output wide`",
         );
     }
 }
