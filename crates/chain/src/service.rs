@@ -6,7 +6,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_line::Handle as Line;
@@ -31,6 +31,10 @@ const INCLUSION_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Poll interval for the chain's figures, this node's role, and a transaction that is in no block yet.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// How long requests to a starting node wait for its first block, and how often they check.
+const FIRST_BLOCK_TIME_MAX: Duration = Duration::from_secs(5);
+const FIRST_BLOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Block times without a block, beyond two heartbeats, after which the chain counts as silent.
 const SILENT_BLOCKS: u32 = 10;
@@ -62,6 +66,8 @@ pub(crate) struct Inner {
     pub(crate) stopping: Shutdown,
     pub(crate) watchdog: Watchdog,
     started: Instant,
+    /// Set by the first request that finds no block.
+    first_block_deadline: OnceLock<Instant>,
     /// Held while a transaction of the node's own account gets its nonce.
     own_turn: tokio::sync::Mutex<()>,
     /// The last height, and when it was seen first.
@@ -121,7 +127,7 @@ impl Chain {
         is_stale.then(|| format!("{} blocks behind the sequencer", status.lag))
     }
 
-    /// Refuses to read a state that lacks blocks of the line, as after a kill: they are being executed again.
+    /// Refuses to read a state that has no block yet, or that lacks blocks of the line, as after a kill.
     ///
     /// # Errors
     /// `Unavailable`, with how far it is.
@@ -129,10 +135,30 @@ impl Chain {
         if let Some(damage) = self.handle.state().damage() {
             return Err(Refusal::new(ChainCode::State, damage.to_string()));
         }
-        let Some(tip) = self.handle.shared().progress.lacks_up_to() else { return Ok(()) };
-        let height = self.handle.state().view().height();
-        let problem = format!("re-executing blocks after {height}, up to {tip}; try again shortly");
+        let problem = match self.handle.shared().progress.lacks_up_to() {
+            Some(tip) => {
+                let height = self.handle.state().view().height();
+                format!("re-executing blocks after {height}, up to {tip}; try again shortly")
+            }
+            None if self.has_block() => return Ok(()),
+            None => "this node has no block yet".to_owned(),
+        };
         Err(Refusal::new(ChainCode::Unavailable, problem))
+    }
+
+    fn has_block(&self) -> bool {
+        self.handle.state().view().header().is_some()
+    }
+
+    /// Listeners open before block 0 is produced or fetched, so the first requests wait for it, unless the chain is stalled.
+    pub(crate) async fn await_first_block(&self) {
+        while !self.has_block()
+            && self.handle.stalled().is_none()
+            && Instant::now()
+                < *self.first_block_deadline.get_or_init(|| Instant::now() + FIRST_BLOCK_TIME_MAX)
+        {
+            tokio::time::sleep(FIRST_BLOCK_POLL).await;
+        }
     }
 
     /// Lets a standby catch up with its leader. If it cannot, it serves the blocks that it has, and its health says why.
@@ -141,6 +167,7 @@ impl Chain {
         if shared.is_standby() && self.handle.stalled().is_none() {
             shared.catch_up_with_leader().await;
         }
+        self.await_first_block().await;
     }
 
     /// [`Self::refresh`], then [`Self::must_be_whole`].
@@ -365,6 +392,7 @@ impl Service {
             stopping: Shutdown::new(),
             watchdog: Watchdog::default(),
             started: Instant::now(),
+            first_block_deadline: OnceLock::new(),
             own_turn: tokio::sync::Mutex::default(),
         }));
         Ok(Self { node, chain })

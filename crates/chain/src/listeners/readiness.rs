@@ -41,7 +41,6 @@ fn read_obstacle(chain: &Chain) -> Option<String> {
     }
     match chain.handle.stalled() {
         Some(stall) if matches!(stall.cause, StallCause::Stopped | StallCause::State) => Some(stall.problem),
-        _ if chain.handle.state().view().header().is_none() => Some("this node has no block yet".to_owned()),
         _ => chain.staleness(),
     }
 }

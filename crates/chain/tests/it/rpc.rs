@@ -18,7 +18,7 @@ use bowline_types::{Limits, Secret};
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::nodes::{RECEIVER, Site, account_of, config, line, listen, sender, transfer, url};
 
@@ -232,6 +232,42 @@ pub(crate) async fn each_refusal_has_its_code_and_a_batch_is_answered_call_by_ca
     assert_eq!((&answers[0]["id"], &answers[0]["result"]["chainId"]), (&json!("a"), &json!("test")));
     assert_eq!((&answers[1]["id"], &answers[1]["error"]["code"]), (&Value::Null, &json!(-32_600)));
     assert_eq!(post(r#"{"jsonrpc":"2.0","method":"accumen.status"}"#).await.0, 204);
+    node.stop().await;
+}
+
+/// A peer that does not respond delays block 0 until its socket is closed.
+pub(crate) async fn requests_during_the_start_wait_for_the_first_block(database: Arc<TestDatabase>) {
+    let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peers = json!({ "peers": [format!("http://{}", peer.local_addr().unwrap())] });
+    let node = Node::start(Site::new(database.open().await, 1), peers).await;
+    let health =
+        async { (node.get(&node.api, "/health").await.0, node.get(&node.api, "/health/write").await.0) };
+    let (health, account, sent, ()) = tokio::join!(
+        health,
+        node.call("getAccount", json!({ "account": account_of(&sender()) })),
+        node.call("submitTx", json!({ "rawTx": STANDARD.encode(transfer(0, 5).encode()) })),
+        async move {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            drop(peer);
+        },
+    );
+    let is_funded = account.map(|account| account["balance"].as_u64() > Some(0));
+    assert_eq!((health, is_funded, sent.is_ok()), ((200, 200), Ok(true), true), "{sent:?}");
+    node.stop().await;
+}
+
+pub(crate) async fn a_node_without_blocks_does_not_report_an_empty_state(database: Arc<TestDatabase>) {
+    let changes = json!({ "mode": "follower", "peers": [format!("http://{}", own_address())] });
+    let node = Node::start(Site::new(database.open().await, 2), changes).await;
+    for (method, params) in [
+        ("getAccount", json!({ "account": account_of(&sender()) })),
+        ("listContracts", json!({})),
+        ("getTxReceipt", json!({ "hash": "ab".repeat(32) })),
+    ] {
+        assert_eq!(node.call(method, params).await, Err(-33_017), "{method}");
+    }
+    assert_eq!(node.get(&node.api, "/health").await.0, 503);
+    assert_eq!(node.call("status", json!({})).await.unwrap()["chainId"], "test");
     node.stop().await;
 }
 
