@@ -33,10 +33,7 @@ const BALLAST_FILE: &str = "bowline.ballast";
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// Another process has it.
-    #[error(
-        "the data folder {0} is in use by another node; stop that one, or give this one its own folder with \
-         --data or BOWLINE_DATA"
-    )]
+    #[error("the data folder {0} is in use by another node")]
     InUse(PathBuf),
     /// The system refused.
     #[error("{path}: {cause}")]

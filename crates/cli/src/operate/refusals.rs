@@ -15,6 +15,9 @@ pub(crate) fn start_failed(error: Error) -> Failure {
     let next = match error {
         // Whatever keeps a node from starting is 2, which supervisors know.
         Error::Open(error) => return Failure { exit: Exit::Usage, ..store_refused(&error) },
+        Error::Data(DataError::InUse(_)) => {
+            "choose another data folder with --data, or stop the node that uses this one"
+        }
         Error::Data(error) => return data_refused(&error),
         Error::Config(_) => "`bowline config check` lists every problem",
         Error::Store(StoreError::Unfit(_)) => DAMAGED,
@@ -52,7 +55,7 @@ pub(crate) fn data_refused(error: &DataError) -> Failure {
         DataError::NotShared(_) => {
             "set DATABASE_URL to a PostgreSQL database, and give each process a data folder of its own with --data"
         }
-        DataError::InUse(_) => "choose another data folder with --data, or stop the node that uses this one",
+        DataError::InUse(_) => "stop the node that uses this data folder, then run the command again",
         DataError::Io { cause, .. } if cause.kind() == ErrorKind::PermissionDenied => {
             "run as the user that owns the data folder, or choose another one with --data"
         }

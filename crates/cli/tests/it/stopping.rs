@@ -62,6 +62,7 @@ pub(crate) async fn a_data_folder_has_one_node(site: Arc<TestSite>) {
     assert!(second.must(2).stderr.contains(folder), "{}", second.stderr);
     let migrate = bowline(&site.path(""), &["migrate", "--data", folder]).await;
     assert!(migrate.must(2).stderr.contains(folder), "{}", migrate.stderr);
+    assert!(!migrate.stderr.contains("another data folder"), "{}", migrate.stderr);
     assert_eq!(node.api().get("/ready").await.status, 200);
 }
 
