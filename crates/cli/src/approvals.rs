@@ -188,6 +188,9 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
 
 /// Replaces the general advice for an HTTP status with advice that fits approvals.
 fn with_advice(failure: Failure) -> Failure {
+    if failure.next.as_ref().is_some_and(|advice| advice.contains("`bowline approvals instances ")) {
+        return failure;
+    }
     let advice = match failure.code.as_deref() {
         Some("UNAUTHORIZED") => {
             "sign in with `bowline approvals sign-in LOGIN`, and pass the token (or an API key) in --api-key or BOWLINE_API_KEY"

@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
     let Options { target, to, comment } = options;
     let (reviews, current) = Reviews::check(context, listener, target).await?;
     if verb == Verb::Submit && !current.is_draft() {
-        return Err(Failure::no("only a draft can be submitted"));
+        return Err(not_allowed("only a draft can be submitted".to_owned()));
     }
     let to_state = match to.map(|state| state_id(&current, &state)).transpose()? {
         None => select(&current, verb)?,
@@ -198,7 +198,11 @@ async fn unavailable(context: &Context, listener: &Listener, current: &Approval,
             Ok(call) => listener.call(context, &call).await.err(),
             Err(failure) => Some(failure),
         };
-    reason.unwrap_or_else(|| Failure::no(format!("no transition to state {to_state} is available to you")))
+    reason.unwrap_or_else(|| not_allowed(format!("no transition to state {to_state} is available to you")))
+}
+
+fn not_allowed(cause: String) -> Failure {
+    Failure::no(cause).with_code("TRANSITION_NOT_ALLOWED")
 }
 
 /// The id of the state that `--to` names.
@@ -229,7 +233,7 @@ fn select(current: &Approval, verb: Verb) -> Result<u8, Failure> {
             let status = &current.status;
             let reason =
                 current.blocked_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            Err(Failure::no(format!("you may not take this action on a request that is {status}{reason}"))
+            Err(not_allowed(format!("you may not take this action on a request that is {status}{reason}"))
                 .next(format!(
                     "view it with `bowline approvals instances {}`; pass --to STATE to get the node's reason. To decide as a \
                      person, pass the token of `bowline approvals sign-in` in --api-key",

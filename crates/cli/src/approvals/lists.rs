@@ -109,7 +109,7 @@ pub(super) async fn inbox(context: &Context, listener: &Listener, options: Inbox
     for request in data_of::<Vec<Approval>>(&response)? {
         reviews.record(&request, View::Partial);
     }
-    told(context, &response, show::instances)
+    told(context, &response, show::inbox)
 }
 
 /// The first page that has items or is the last one; none with `--curl`.

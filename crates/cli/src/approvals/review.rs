@@ -23,6 +23,8 @@ use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::local::make_folder;
 use crate::terminal::output;
 
+const VERSION_CONFLICT: &str = "VERSION_CONFLICT";
+
 /// The request that a command acts on.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct Target {
@@ -59,6 +61,10 @@ pub(super) struct Reviews(PathBuf);
 
 pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> Result<Approval, Failure> {
     listener.fetch(context, &listener.get(&["workflow-instances", &id.to_string()])).await
+}
+
+fn stale(code: &str, problem: &str) -> Failure {
+    Failure::no(format!("{code}: {problem}")).with_code(code)
 }
 
 fn state_id(request: &Approval) -> Option<u8> {
@@ -99,15 +105,18 @@ impl Reviews {
         let current = fetch(context, listener, target.id).await?;
         let problem = match target.if_version {
             Some(version) => (version != current.version).then(|| {
-                format!("VERSION_CONFLICT: the request has version {}, not {version}", current.version)
+                stale(
+                    VERSION_CONFLICT,
+                    &format!("the request has version {}, not {version}", current.version),
+                )
             }),
             None => reviews.compare(&current).unwrap_or_else(|error| {
-                Some(format!("cannot read {}: {error}", reviews.path(target.id).display()))
+                Some(Failure::no(format!("cannot read {}: {error}", reviews.path(target.id).display())))
             }),
         };
         match problem {
             None => Ok((reviews, current)),
-            Some(problem) => Err(Failure::no(problem)
+            Some(problem) => Err(problem
                 .next(format!("review it with `bowline approvals instances {}`, then try again", target.id))),
         }
     }
@@ -144,13 +153,14 @@ impl Reviews {
     }
 
     /// Why the caller may not act on the request without looking at it again.
-    pub(super) fn compare(&self, current: &Approval) -> io::Result<Option<String>> {
+    pub(super) fn compare(&self, current: &Approval) -> io::Result<Option<Failure>> {
         let review: Option<Review> = match fs::read(self.path(current.id)) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
             read => Some(serde_json::from_slice(&read?)?),
         };
         if current.require_version && review.as_ref().is_none_or(|review| review.view == View::Partial) {
-            return Ok(Some("VERSION_REQUIRED: this workflow requires that you view the request first, or pass --if-version".to_owned()));
+            let problem = "this workflow requires that you view the request first, or pass --if-version";
+            return Ok(Some(stale("VERSION_REQUIRED", problem)));
         }
         let Some(review) = review else { return Ok(None) };
         let changed = if review.data != data_hash(current) {
@@ -162,10 +172,8 @@ impl Reviews {
         } else {
             return Ok(None);
         };
-        Ok(Some(format!(
-            "VERSION_CONFLICT: the request's {changed} changed after you saw version {}",
-            review.version
-        )))
+        let problem = format!("the request's {changed} changed after you saw version {}", review.version);
+        Ok(Some(stale(VERSION_CONFLICT, &problem)))
     }
 
     fn path(&self, id: Uuid) -> PathBuf {

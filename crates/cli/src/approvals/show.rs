@@ -113,6 +113,16 @@ pub(super) fn instances(data: Vec<Approval>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The table has no room for what a request asks for, so the reader is sent to it.
+pub(super) fn inbox(data: Vec<Approval>) -> Result<(), Failure> {
+    let has_requests = !data.is_empty();
+    instances(data)?;
+    if has_requests {
+        output::talk("before you decide, read a request's fields with `bowline approvals instances ID`");
+    }
+    Ok(())
+}
+
 pub(super) fn warn_if_restored(request: &Approval) {
     if let Some(at) = request.restored_at {
         output::talk(&format!(

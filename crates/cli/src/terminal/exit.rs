@@ -47,7 +47,7 @@ pub(crate) struct Failure {
     pub(crate) cause: String,
     /// The command or setting that fixes it.
     pub(crate) next: Option<String>,
-    /// The server's code, if it refused the call.
+    /// The server's error code, or the one that it would return for the same cause.
     pub(crate) code: Option<String>,
 }
 
@@ -80,6 +80,12 @@ impl Failure {
     #[must_use]
     pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
         self.next = Some(step.into());
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn with_code(mut self, code: &str) -> Self {
+        self.code = Some(code.to_owned());
         self
     }
 

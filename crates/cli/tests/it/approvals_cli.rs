@@ -124,6 +124,18 @@ pub(crate) async fn requests_are_typed_and_idempotent(site: Arc<TestSite>) {
     assert_eq!(requester.data(request).await, first);
     let id = first["id"].as_str().unwrap();
     assert!(approver.run(1, &format!("reject {id}")).await.stderr.contains("VERSION_REQUIRED"));
+    for (command, code) in [
+        (format!("reject {id}"), "VERSION_REQUIRED"),
+        (format!("reject {id} --if-version 1"), "VERSION_CONFLICT"),
+        (format!("submit {id} --if-version 3"), "TRANSITION_NOT_ALLOWED"),
+    ] {
+        let refused = approver.run(1, &format!("{command} --output json")).await;
+        assert_eq!(
+            serde_json::from_str::<Value>(&refused.stderr).unwrap()["error"]["code"],
+            code,
+            "{command}"
+        );
+    }
     assert_eq!(approver.data(&format!("reject {id} --if-version 3")).await["status"], "REJECTED");
     requester.run(0, &format!("resubmit {id} --draft")).await;
     assert_eq!(requester.data(request).await["status"], "DRAFT");
