@@ -90,7 +90,7 @@ struct Waiting {
 }
 
 pub(crate) async fn stats(chain: &Chain) -> Stats {
-    chain.await_first_block().await;
+    chain.await_start().await;
     let (status, pool) = (chain.handle.status(), chain.handle.pool().stats());
     let last_anchor = chain.bridge.stats().await.last_anchor;
     Stats {
@@ -346,7 +346,7 @@ impl Overview {
 }
 
 pub(crate) async fn overview(chain: &Chain) -> Overview {
-    chain.await_first_block().await;
+    chain.await_start().await;
     let stream = chain.handle.ledger().line.stream();
     let own = chain.clone();
     Overview {

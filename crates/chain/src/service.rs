@@ -32,9 +32,9 @@ const INCLUSION_TIME_MAX: Duration = Duration::from_secs(20);
 /// Poll interval for the chain's figures, this node's role, and a transaction that is in no block yet.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long requests to a starting node wait for its first block, and how often they check.
-const FIRST_BLOCK_TIME_MAX: Duration = Duration::from_secs(5);
-const FIRST_BLOCK_POLL: Duration = Duration::from_millis(10);
+/// How long requests wait for a starting node, and how often they check.
+const START_TIME_MAX: Duration = Duration::from_secs(5);
+const START_POLL: Duration = Duration::from_millis(10);
 
 /// Block times without a block, beyond two heartbeats, after which the chain counts as silent.
 const SILENT_BLOCKS: u32 = 10;
@@ -66,8 +66,8 @@ pub(crate) struct Inner {
     pub(crate) stopping: Shutdown,
     pub(crate) watchdog: Watchdog,
     started: Instant,
-    /// Set by the first request that finds no block.
-    first_block_deadline: OnceLock<Instant>,
+    /// Set by the first request that finds the node starting.
+    start_deadline: OnceLock<Instant>,
     /// Held while a transaction of the node's own account gets its nonce.
     own_turn: tokio::sync::Mutex<()>,
     /// The last height, and when it was seen first.
@@ -123,7 +123,8 @@ impl Chain {
     pub(crate) fn staleness(&self) -> Option<String> {
         let status = self.handle.status();
         let behind_ms = status.lag.saturating_mul(self.config.block_time_ms);
-        let is_stale = status.mode == Mode::Follower && behind_ms > STALE_SECS * 1_000;
+        let is_stale = status.mode == Mode::Follower && behind_ms > STALE_SECS * 1_000
+            || self.handle.shared().progress.is_joining(status.height);
         is_stale.then(|| format!("{} blocks behind the sequencer", status.lag))
     }
 
@@ -150,14 +151,20 @@ impl Chain {
         self.handle.state().view().header().is_some()
     }
 
-    /// Listeners open before block 0 is produced or fetched, so the first requests wait for it, unless the chain is stalled.
-    pub(crate) async fn await_first_block(&self) {
-        while !self.has_block()
+    fn is_starting(&self) -> bool {
+        let progress = &self.handle.shared().progress;
+        !self.has_block()
+            || progress.lacks_up_to().is_some()
+            || progress.is_joining(self.handle.state().view().height())
+    }
+
+    /// Listeners open before the node has produced, replayed or fetched its blocks, so the first requests wait, unless it is stalled.
+    pub(crate) async fn await_start(&self) {
+        while self.is_starting()
             && self.handle.stalled().is_none()
-            && Instant::now()
-                < *self.first_block_deadline.get_or_init(|| Instant::now() + FIRST_BLOCK_TIME_MAX)
+            && Instant::now() < *self.start_deadline.get_or_init(|| Instant::now() + START_TIME_MAX)
         {
-            tokio::time::sleep(FIRST_BLOCK_POLL).await;
+            tokio::time::sleep(START_POLL).await;
         }
     }
 
@@ -167,7 +174,7 @@ impl Chain {
         if shared.is_standby() && self.handle.stalled().is_none() {
             shared.catch_up_with_leader().await;
         }
-        self.await_first_block().await;
+        self.await_start().await;
     }
 
     /// [`Self::refresh`], then [`Self::must_be_whole`].
@@ -392,7 +399,7 @@ impl Service {
             stopping: Shutdown::new(),
             watchdog: Watchdog::default(),
             started: Instant::now(),
-            first_block_deadline: OnceLock::new(),
+            start_deadline: OnceLock::new(),
             own_turn: tokio::sync::Mutex::default(),
         }));
         Ok(Self { node, chain })

@@ -151,7 +151,10 @@ impl<'s> Following<'s> {
         let best = self.turns().choose(&seen).ok_or_else(|| End::Peer(in_the_way(&seen)))?;
         let tip = match tip {
             Some(tip) => tip,
-            None => self.begin(best).await?,
+            None => {
+                shared.progress.join_at(best.place().1);
+                self.begin(best).await?
+            }
         };
         let peer = best.peer.clone();
         let mut place = self.join_branch(best, tip).await?;

@@ -111,6 +111,8 @@ pub(super) struct Facts {
     pub(super) set_aside: VecDeque<SetAside>,
     /// The line's last block, while the state lacks some that the line has.
     lacks_up_to: Option<Height>,
+    /// The peers' height when this follower had no block yet.
+    joins_at: Height,
     chunks_received: u64,
     hindrance: Option<Hindrance>,
     /// When the block was begun that is being made.
@@ -214,6 +216,18 @@ impl Progress {
     pub(crate) fn lacks_up_to(&self) -> Option<Height> {
         let is_stopped = matches!(self.role(), Role::Stopped(_));
         self.facts().lacks_up_to.filter(|_| !is_stopped)
+    }
+
+    /// A follower without blocks begins to fetch a chain of this height.
+    pub(crate) fn join_at(&self, height: Height) {
+        self.facts().joins_at = height;
+    }
+
+    /// Whether a new follower at this height has yet to reach the blocks that existed when it joined.
+    pub(crate) fn is_joining(&self, height: Height) -> bool {
+        let is_follower = self.role() == Role::Follower;
+        let facts = self.facts();
+        is_follower && height < facts.joins_at.min(facts.target)
     }
 
     /// Whether this process writes the chain.

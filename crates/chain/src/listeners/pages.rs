@@ -20,7 +20,7 @@ use crate::rpc::Refusal;
 use crate::service::Chain;
 
 pub(super) async fn health(State(open): State<Open>) -> Response {
-    open.chain.await_first_block().await;
+    open.chain.await_start().await;
     let health = figures::health(&open.chain);
     let status = if health.reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health)).into_response()

@@ -66,6 +66,7 @@ bowline_conformance::conformance! {
         each_refusal_has_its_code_and_a_batch_is_answered_call_by_call,
         requests_during_the_start_wait_for_the_first_block,
         a_node_without_blocks_does_not_report_an_empty_state,
+        a_node_that_is_catching_up_does_not_serve_an_old_state,
         a_follower_reads_and_refuses_to_write,
         pages_have_what_the_runbook_shows_and_ask_for_a_key_where_there_is_one,
         readers_of_the_live_stream_resume_behind_their_last_block,

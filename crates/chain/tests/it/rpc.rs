@@ -271,6 +271,37 @@ pub(crate) async fn a_node_without_blocks_does_not_report_an_empty_state(databas
     node.stop().await;
 }
 
+pub(crate) async fn a_node_that_is_catching_up_does_not_serve_an_old_state(database: Arc<TestDatabase>) {
+    const TRANSFERS: u64 = 20;
+    let nonce = async |node: &Node| {
+        let account = node.call("getAccount", json!({ "account": account_of(&sender()) })).await;
+        account.map(|account| account["nonce"].as_u64().unwrap())
+    };
+    let sequencer = Node::start(Site::embedded(1).await, json!({})).await;
+    for nonce in 0..TRANSFERS {
+        sequencer.send(&transfer(nonce, 1)).await;
+    }
+    let height = sequencer.call("getBlockHeader", json!({})).await.unwrap()["height"].take();
+    let changes = json!({ "mode": "follower", "peers": [sequencer.rpc] });
+    let store = database.open().await;
+    let follower = Node::start(Site::new(Arc::clone(&store), 2), changes.clone()).await;
+    let first_available = async {
+        loop {
+            if let (200, health) = follower.get(&follower.api, "/health/read").await {
+                return health["height"].clone();
+            }
+        }
+    };
+    assert_eq!((soon(first_available).await, nonce(&follower).await), (height, Ok(TRANSFERS)));
+
+    // Without its state, the node executes every block again.
+    follower.stop().await;
+    let follower = Node::start(Site::new(store, 2), changes).await;
+    assert_eq!(nonce(&follower).await, Ok(TRANSFERS));
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
 pub(crate) async fn a_follower_reads_and_refuses_to_write(database: Arc<TestDatabase>) {
     let sequencer = Node::start(Site::new(database.open().await, 1), json!({})).await;
     sequencer.begun().await;
