@@ -145,11 +145,17 @@ impl Calls for Service {
     }
 
     async fn retry(&self, tenant_id: TenantId, id: Uuid) -> Result<Call, CallError> {
-        if actions::of_version(&self.engine, self.load(tenant_id, id).await?.version_id).await?.is_none() {
-            return Err(CallError::invalid(
-                "id",
-                "its action was changed or deleted; cancel or resolve it, and call with a new key",
-            ));
+        let call = self.load(tenant_id, id).await?;
+        if actions::of_version(&self.engine, call.version_id).await?.is_none() {
+            let advice = match call.state {
+                CallState::Unknown => {
+                    "check with the receiver, and resolve it before you call with a new key"
+                }
+                CallState::Running => "wait for its attempt to end",
+                CallState::Succeeded => "it has already succeeded",
+                _ => "call with a new key",
+            };
+            return Err(CallError::invalid("id", format!("its action was changed or deleted; {advice}")));
         }
         self.describe(self.update((tenant_id, id), |call| call.retry(self.now())).await?).await
     }

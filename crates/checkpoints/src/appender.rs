@@ -102,9 +102,12 @@ impl<'l> Appender<'l> {
             )));
         }
         if loss.sources.is_empty() && (sizes.is_empty() || sizes.iter().any(|(_, known)| known.is_none())) {
-            let problem =
-                "nothing shows how long the log was before the restore; every witness must confirm its size";
-            return Err(StoreError::Internal(problem.to_owned()));
+            let reason = match sizes.is_empty() {
+                true => "there is no witness to ask",
+                false => "every witness must confirm its size",
+            };
+            let problem = format!("nothing shows how long the log was before the restore; {reason}");
+            return Err(StoreError::Internal(problem));
         }
         let mut batch = Batch::default();
         batch.push(Statement::Restore {

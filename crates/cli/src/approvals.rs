@@ -205,6 +205,9 @@ fn with_advice(failure: Failure) -> Failure {
         Some("SIGNATURE_REQUIRED") => "specify your key file with --signing-key",
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
         Some("PASSKEY_REQUIRED") => "open the request in the console, where your passkey can sign it",
+        Some("FORBIDDEN") if failure.cause.contains("a new call of the action") => {
+            "call the action again with `bowline actions call` and a new --key"
+        }
         Some("BUSY") => "try again",
         _ => return failure,
     };

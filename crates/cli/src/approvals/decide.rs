@@ -229,6 +229,10 @@ fn select(current: &Approval, verb: Verb) -> Result<u8, Failure> {
         current.available_transitions.iter().filter(|transition| verb.selects(transition)).collect();
     match meant.as_slice() {
         [only] => Ok(only.to_state),
+        [] if current.proof_hash.is_some() => {
+            Err(not_allowed(format!("you may not take this action on a request that is {}", current.status))
+                .next(format!("it has ended; view it with `bowline approvals instances {}`", current.id)))
+        }
         [] => {
             let status = &current.status;
             let reason =
