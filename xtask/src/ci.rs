@@ -50,6 +50,7 @@ mod tests {
             ("xtask console *", "console"),
             ("clippy --workspace *", "clippy"),
             ("* --no-default-features *", "clippy-minimal"),
+            ("check --manifest-path fuzz/*", "fuzz-targets"),
         ] {
             let output = run(failing);
             assert!(!output.status.success(), "{step}");
