@@ -1,6 +1,6 @@
 //! `${NAME}` references in the strings of an applied file.
 //!
-//! A variable's value is never expanded again, and redaction removes every value that was inserted.
+//! A variable's value is never expanded again, no error contains one, and redaction removes every value that was inserted.
 #![no_main]
 
 #[allow(dead_code, reason = "the target needs only expansion and redaction")]
@@ -17,7 +17,10 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         return;
     }
     let mut content = Value::from(text);
-    let variables = Variables::expand(&mut content, &|_| Some(SECRET.to_owned())).unwrap();
+    let variables = match Variables::expand(&mut content, &|_| Some(SECRET.to_owned())) {
+        Ok(variables) => variables,
+        Err(problem) => return assert!(!problem.contains('\u{e000}'), "{problem}"),
+    };
     let expanded = content.as_str().unwrap();
     assert_eq!(expanded.matches('\u{e000}').count(), expanded.matches(SECRET).count());
     assert!(!variables.redact(expanded).contains('\u{e000}'));
