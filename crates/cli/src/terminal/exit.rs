@@ -83,6 +83,7 @@ impl Failure {
         self
     }
 
+    #[cfg(feature = "approvals")]
     #[must_use]
     pub(crate) fn with_code(mut self, code: &str) -> Self {
         self.code = Some(code.to_owned());
