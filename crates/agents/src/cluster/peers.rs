@@ -22,6 +22,7 @@ use crate::traces::Hop;
 
 pub(super) const SERVICE: &str = "agents.host";
 const CALL_TIME: Duration = Duration::from_secs(5);
+const REACHABILITY_POLL: Duration = Duration::from_millis(50);
 const MOVE_TIME: Duration = Duration::from_secs(600);
 /// A node resumes its agents after this time even if the node that makes the backup has died.
 const PAUSE_TIME_MAX: Duration = Duration::from_secs(75);
@@ -74,14 +75,37 @@ impl ClusterMember {
         let resuming = tokio::spawn(async move {
             done.cancelled().await;
             // A node that misses this resumes by its own timer.
-            member.ask_each::<()>(&paused, &PeerRequest::Resume(id)).await.map(drop)
+            let resume = PeerRequest::Resume(id);
+            join_all(paused.iter().map(|node| member.ask::<()>(node, &resume))).await
         });
-        self.ask_each::<()>(&nodes, &PeerRequest::Pause(id)).await?;
+        let pauses = nodes.iter().map(|node| {
+            self.pause_peer(node, id, view.agents_by_node.get(node).is_some_and(|agents| *agents > 0))
+        });
+        let were_paused = join_all(pauses).await.into_iter().collect::<Result<Vec<bool>, String>>()?;
         barrier().await?;
         Ok(Box::pin(async move {
             drop(guard);
-            resuming.await.map_err(|error| error.to_string())?
+            let resumed = resuming.await.map_err(|error| error.to_string())?;
+            resumed
+                .into_iter()
+                .zip(were_paused)
+                .filter(|(_, was_paused)| *was_paused)
+                .try_for_each(|(result, _)| result)
         }))
+    }
+
+    /// `false` for a node without agents that has just gone down. Only a probe can tell that from a busy node.
+    async fn pause_peer(&self, node: &str, id: Uuid, has_agents: bool) -> Result<bool, String> {
+        let Err(problem) = self.ask::<()>(node, &PeerRequest::Pause(id)).await else { return Ok(true) };
+        if has_agents {
+            return Err(problem);
+        }
+        let is_down = async {
+            while self.cluster().is_reachable(node) {
+                tokio::time::sleep(REACHABILITY_POLL).await;
+            }
+        };
+        tokio::time::timeout(CALL_TIME, is_down).await.map(|()| false).map_err(|_| problem)
     }
 
     /// Applies a deployment or removal to the subscriptions on the member that holds the event log.
