@@ -4,6 +4,7 @@
 //! commit. A recording replaces the previous one only after the release itself has reopened it and returned the
 //! data of every subsystem that it has. `fixtures/README.md` describes the files.
 
+mod actions;
 mod cluster;
 mod declarations;
 mod files;
