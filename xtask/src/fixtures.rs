@@ -110,6 +110,10 @@ fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Pat
     for subsystem in &absent {
         eprintln!("This release has no {} subsystem.", subsystem.name);
     }
+    interface.save(output)?;
+    public_names::save(workspace.root(), &release.commit, output)?;
+    libraries::save(workspace, &release.commit, output)?;
+
     let anvil = anvil::find_or_install(workspace.metadata()?.target_directory.as_std_path())?;
     let postgres = PrivatePostgres::start_for_tests()?;
     let recorder =
@@ -118,9 +122,6 @@ fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Pat
     for store in Store::ALL {
         metrics.extend(recorder.record(store).with_context(|| format!("on {}", store.name()))?);
     }
-    interface.save(output)?;
-    public_names::save(workspace.root(), &release.commit, output)?;
-    libraries::save(workspace, &release.commit, output)?;
     files::write_lines(&output.join("interface/metrics.txt"), &metrics)?;
     files::reject_paths(output, &[scratch, workspace.root(), &release.binary])?;
 

@@ -201,6 +201,7 @@ mod of_casper;
 mod of_chain;
 mod of_cluster;
 mod of_compatibility;
+mod released_actions;
 mod retention;
 mod rewinds;
 mod rotation;

@@ -1,23 +1,27 @@
 //! Rolling upgrades and rollbacks with the real binary of an earlier release, under traffic.
 //!
-//! Only `cargo xtask soak` selects these tests, because it has to build that binary. The tests without a cluster also work with
-//! release 612256ba.
+//! Only `cargo xtask soak` selects these tests, because it has to build that binary. The test of calls needs version 0.4.0 or
+//! later, and that of a cluster 0.3.0. The others also work with release 612256ba.
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bowline_store::features::Release;
 use serde_json::json;
 
 use crate::author::{Author, assert_dense};
 use crate::backups::stop;
+use crate::client::Api;
 use crate::cluster_nodes::{TestCluster, assert_total, deliver};
 use crate::commands::Person;
 use crate::erasure::flags;
 use crate::feature_levels::{FINALIZE, STATUS, append_action, assert_gated, offline, trigger};
-use crate::node::{ADMIN_KEY, BINARY, Node, Spec};
+use crate::node::{ADMIN_KEY, BINARY, Spec};
 use crate::receiver::Receiver;
+use crate::released_node::output_of;
 use crate::site::{TestSite, soak_secs, until};
 
 mod external {
@@ -31,12 +35,19 @@ mod external {
     tests! { Postgres:
         mixed_releases {
             two_releases_share_a_database,
+            two_releases_send_each_call_once,
         }
     }
 }
 
 fn previous_binary() -> PathBuf {
     std::env::var_os("BOWLINE_SOAK_PREVIOUS").expect("run `cargo xtask soak --filter mixed_releases`").into()
+}
+
+/// The release of the previous binary. The oldest one that these tests support reports an ambiguous version.
+fn previous_release() -> Release {
+    let version = output_of(Command::new(previous_binary()).arg("--version"));
+    version.split_whitespace().nth(1).and_then(Release::find_earlier).unwrap_or(Release::OLDEST)
 }
 
 /// The same node with the previous binary. The shell drops the current binary's path from the command line.
@@ -53,12 +64,6 @@ fn continues(started: Instant, rounds: u64) -> bool {
     rounds < 10 || started.elapsed() < Duration::from_secs(soak_secs().unwrap() / 4)
 }
 
-async fn oldest_rollback_target(node: &Node) -> String {
-    let status = node.api().get(STATUS).await.json();
-    let oldest = status["rollback"].as_array().unwrap().iter().rfind(|target| target["possible"] == true);
-    oldest.unwrap()["release"].as_str().unwrap().to_owned()
-}
-
 async fn a_single_node_rolls_back_until_it_is_finalized(site: Arc<TestSite>) {
     site.start_unmigrated().await;
     let (spec, author) = (site.node("data"), Author::new());
@@ -69,7 +74,7 @@ async fn a_single_node_rolls_back_until_it_is_finalized(site: Arc<TestSite>) {
         stop(old).await;
         let new = spec.start().await;
         author.grow(&new.api(), 2).await;
-        let rollback = format!("upgrade rollback --to {}", oldest_rollback_target(&new).await);
+        let rollback = format!("upgrade rollback --to {}", previous_release().name);
         stop(new).await;
         until(async || offline(&site, "data", &rollback).await.code == Some(0)).await;
     }
@@ -93,7 +98,7 @@ async fn two_releases_share_a_database(site: Arc<TestSite>) {
     let api = new.api().and("x-organization-id", &author.stream.tenant_id.to_string());
     let webhook = json!({"action_type": "rest", "config": {"url": receiver.url("/")}});
     let create = async |field, action| api.post("/api/v1/triggers", trigger(field, action).to_string()).await;
-    let is_oldest = oldest_rollback_target(&new).await == "612256ba";
+    let is_oldest = previous_release() == Release::OLDEST;
     if is_oldest {
         assert_gated(&create("customer.country", webhook.clone()).await, "old-node");
         assert_gated(&create("country", append_action()).await, "old-node");
@@ -130,6 +135,52 @@ async fn two_releases_share_a_database(site: Arc<TestSite>) {
     site.verify_store("data").await.must(0);
 }
 
+/// Both nodes accept every call, and either may send it or read the other's attempts.
+async fn two_releases_send_each_call_once(site: Arc<TestSite>) {
+    site.start_unmigrated().await;
+    let settings =
+        json!({"triggers": {"secrets_key": "07".repeat(32), "delivery": {"allow": ["127.0.0.1"]}}});
+    let old = previous(&site.node("old").config(&settings.to_string())).start().await;
+    let receiver = Receiver::start().await;
+    let tenant = uuid::Uuid::new_v4().to_string();
+    let old_api = old.api().and("x-organization-id", &tenant);
+    let action =
+        json!({"action_type": "rest", "config": {"url": receiver.url("/")}, "callers": ["client:*"]});
+    old_api.ask("PUT", "/api/v1/actions/pay", action.to_string()).await.json();
+    let new = site.node("data").config(&settings.to_string()).start().await;
+    let mut apis = [old_api, new.api().and("x-organization-id", &tenant)];
+
+    let call = async |api: &Api, key: u64| {
+        let request = json!({"arguments": {"order": key}, "idempotency_key": key.to_string()});
+        api.post("/api/v1/actions/pay/calls?wait=20", request.to_string()).await.json()["data"].take()
+    };
+    let outcomes = [(200, "succeeded"), (402, "failed"), (500, "unknown")];
+    let started = Instant::now();
+    let mut count = 0;
+    while continues(started, count) {
+        let (status, state) = outcomes[count as usize % outcomes.len()];
+        receiver.answer(status);
+        apis.rotate_left(1);
+        let (first, second) = tokio::join!(call(&apis[0], count), call(&apis[1], count));
+        assert_eq!(first["id"], second["id"]);
+        assert_eq!([&first["state"], &second["state"]], [state; 2]);
+        for api in &apis {
+            let path = format!("/api/v1/deliveries/{}", first["id"].as_str().unwrap());
+            until(async || api.get(&path).await.json()["data"]["state"] != "running").await;
+            let may_have_executed = api.get(&path).await.json()["data"]["may_have_executed"] == true;
+            assert_eq!(may_have_executed, state == "unknown");
+        }
+        count += 1;
+        assert_eq!(receiver.count() as u64, count);
+    }
+
+    stop(new).await;
+    let rollback = format!("upgrade rollback --to {}", previous_release().name);
+    until(async || offline(&site, "data", &rollback).await.code == Some(0)).await;
+    assert_eq!(call(&old.api().and("x-organization-id", &tenant), 0).await["state"], "succeeded");
+    assert_eq!(receiver.count() as u64, count);
+}
+
 async fn a_cluster_is_upgraded_one_member_at_a_time(site: Arc<TestSite>) {
     site.start_unmigrated().await;
     let mut cluster = TestCluster::new(&site).await;
@@ -142,10 +193,14 @@ async fn a_cluster_is_upgraded_one_member_at_a_time(site: Arc<TestSite>) {
     cluster.form(3).await;
     let mut teams = vec![cluster.team(1).await, cluster.team(2).await, cluster.team(3).await];
     teams[0].deploy("counter", "counter", json!({})).await;
+    let obstacle = match previous_release().level {
+        ..=2 => "reports no level".to_owned(),
+        level => format!("supports only level {level}"),
+    };
     let mut total = 0;
     for (member, is_new) in [(1, true), (2, true), (2, false), (3, true), (2, true)] {
         if member != 1 {
-            assert_gated(&cluster.api(1).post(FINALIZE, "").await, "reports no level");
+            assert_gated(&cluster.api(1).post(FINALIZE, "").await, &obstacle);
         }
         cluster.stop(member).await;
         install(is_new);
@@ -174,7 +229,11 @@ async fn a_cluster_is_upgraded_one_member_at_a_time(site: Arc<TestSite>) {
     )
     .await;
     let restart = cluster.spec(3, "").refused().await;
-    assert!(restart.stderr.contains("written by a newer version"), "{restart:?}");
+    let cause = match previous_release().level {
+        ..=2 => "written by a newer version".to_owned(),
+        _ => format!("feature level {level}"),
+    };
+    assert!(restart.stderr.contains(&cause), "{restart:?}");
     let join = cluster.spec(4, &format!("--join {}", cluster.addresses[&1].cluster)).refused().await;
     assert!(join.stderr.contains("which node-4 does not support"), "{join:?}");
     install(true);

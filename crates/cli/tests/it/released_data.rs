@@ -3,11 +3,14 @@
 //! A response may gain members. A versioned file may not, unless its version marker changes too.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::client::Api;
+use crate::commands::Person;
 use crate::node::{Node, bowline};
 use crate::released_interface::{assert_routes, items, members, missing_metrics};
 use crate::released_node::{Recording, output_of, read, read_json, releases};
@@ -24,7 +27,9 @@ pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<Tes
         settings["triggers"]["delivery"]["allow"] = json!(["127.0.0.1"]);
         site.write("data.yaml", settings.to_string());
         let node = recording.start(ROLES_WITHOUT_WORKER).await;
-        until_empty(async || changed_responses(&site, &recording, &node).await).await;
+        let administrator = recording.administrator(&site, &node);
+        let api = |port: &str| recording.api(&node, port);
+        until_empty(async || changed_reads(&recording.folder, &administrator, api).await).await;
         assert_routes(&recording, &node).await;
         assert_formats(&site, &recording, &node).await;
         for (name, verification) in members(&recording.context["verifications"]) {
@@ -201,7 +206,7 @@ async fn resend_inbound_event(recording: &Recording, node: &Node) {
 }
 
 /// Waits until there are no findings, and prints them whenever they change.
-async fn until_empty(mut findings: impl AsyncFnMut() -> Vec<String>) {
+pub(crate) async fn until_empty(mut findings: impl AsyncFnMut() -> Vec<String>) {
     let mut last = Vec::new();
     until(async || {
         let previous = std::mem::replace(&mut last, findings().await);
@@ -213,16 +218,19 @@ async fn until_empty(mut findings: impl AsyncFnMut() -> Vec<String>) {
     .await;
 }
 
-async fn changed_responses(site: &TestSite, recording: &Recording, node: &Node) -> Vec<String> {
+/// Repeats the reads that are recorded in a folder. `api` returns the listener with a port's variable.
+pub(crate) async fn changed_reads(
+    folder: &Path,
+    administrator: &Person,
+    api: impl Fn(&str) -> Api,
+) -> Vec<String> {
     let mut changes = Vec::new();
-    for recorded in read_json(&recording.folder.join("responses.json.gz")).as_array().unwrap() {
+    for recorded in read_json(&folder.join("responses.json.gz")).as_array().unwrap() {
         let request = &recorded["request"];
         let text = |name: &str| request[name].as_str().unwrap();
         let response = match request["command"].as_str() {
-            Some(command) => {
-                recording.administrator(site, node).types(&format!("--output json {command}")).await.stdout
-            }
-            None => recording.api(node, text("port")).get(text("path")).await.text,
+            Some(command) => administrator.types(&format!("--output json {command}")).await.stdout,
+            None => api(text("port")).get(text("path")).await.text,
         };
         let current = serde_json::from_str(&response).unwrap_or(Value::String(response));
         let released = serde_json::from_str(recorded["response"].as_str().unwrap()).unwrap();
@@ -241,7 +249,7 @@ async fn changed_responses(site: &TestSite, recording: &Recording, node: &Node) 
 }
 
 /// The recorded values that are missing or different. Those at a `volatile` pointer only have to exist.
-fn losses(released: &Value, current: &Value, pointer: &str, volatile: &[Value]) -> Vec<String> {
+pub(crate) fn losses(released: &Value, current: &Value, pointer: &str, volatile: &[Value]) -> Vec<String> {
     let child = |name: &str, released, current: Option<&Value>| match current {
         Some(current) => losses(released, current, &format!("{pointer}/{name}"), volatile),
         None => vec![format!("{pointer}/{name} is missing")],

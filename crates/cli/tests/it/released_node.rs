@@ -134,7 +134,8 @@ pub(crate) async fn load_dump(site: &TestSite, folder: &Path) {
         site.start_unmigrated().await;
         let dump = site.write("dump.sql", portable(&read(&folder.join("dump.sql.gz"))));
         let mut psql = Command::new(Path::new(&from_xtask("BOWLINE_TEST_PG_BINDIR")).join("psql"));
-        output_of(psql.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "-1", "--file"]).arg(dump).arg(url));
+        psql.args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "-1", "--file"]).arg(dump);
+        output_of(psql.arg("--file").arg(Path::new(FIXTURES).join("adopt-dump.sql")).arg(url));
     }
 }
 

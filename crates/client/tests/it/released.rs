@@ -8,3 +8,8 @@ include!("../../../../fixtures/5031aad3/libraries/bowline_types.rs.in");
 include!("../../../../fixtures/5031aad3/libraries/bowline_ves.rs.in");
 #[cfg(feature = "socket")]
 include!("../../../../fixtures/5031aad3/libraries/bowline_client.rs.in");
+
+include!("../../../../fixtures/45a44443/libraries/bowline_types.rs.in");
+include!("../../../../fixtures/45a44443/libraries/bowline_ves.rs.in");
+#[cfg(feature = "socket")]
+include!("../../../../fixtures/45a44443/libraries/bowline_client.rs.in");

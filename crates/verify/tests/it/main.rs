@@ -7,3 +7,4 @@ mod corpus;
 mod forger;
 mod limits;
 mod proof_formats;
+mod released;
