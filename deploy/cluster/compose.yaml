@@ -4,7 +4,7 @@ name: caxton
 x-members: &members --join=node-1:7946,node-2:7946,node-3:7946
 
 x-node: &node
-  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.4.0}
+  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
   entrypoint: [caxton]
   environment:
     CAXTON_DATA_DIR: /var/lib/bowline

@@ -86,7 +86,7 @@ spec:
             matchLabels: { app: caxton }
       containers:
         - name: caxton
-          image: bowline:0.4.0
+          image: bowline:0.5.0
           command:
             - caxton
             - server

@@ -27,7 +27,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: backend
-          image: bowline:0.4.0
+          image: bowline:0.5.0
           # All roles, because no other manifest runs the workers that deliver notifications.
           args: ["serve", "--config", "/etc/bowline/runbook.yaml"]
           envFrom:

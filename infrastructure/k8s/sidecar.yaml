@@ -82,7 +82,7 @@ spec:
         fsGroup: 10001
       containers:
         - name: casper-sidecar
-          image: bowline:0.4.0
+          image: bowline:0.5.0
           command: ["/usr/bin/casper-sidecar", "--path-to-config", "/etc/casper-sidecar/config.toml"]
           env:
             - name: NODE_HOST

@@ -92,7 +92,7 @@ const STORY_TESTS: &str = "keeps_the_guarantees";
 const CLUSTER_TESTS: &str = "histories_survive_faults";
 /// Rolling upgrades and rollbacks with the real binary of an earlier release.
 const UPGRADE_TESTS: &str = "mixed_releases";
-const PREVIOUS_RELEASE: &str = "5031aad3";
+const PREVIOUS_RELEASE: &str = "45a44443";
 /// The test that takes a real Casper node, and the variable that names its program.
 const CASPER_NODE_TEST: &str = "a_sidecar_says_what_its_casper_node_says";
 const CASPER_NODE: &str = "CASPER_NODE_BIN";

@@ -84,6 +84,7 @@ mod tests {
     #[test]
     fn versions_are_compared_as_numbers() {
         assert_eq!(["v0.1.1", "v0.3.0", "v0.3.12", "v0.4.0-rc1", "0.4"].map(level_of), [1, 2, 2, 3, 3]);
+        assert_eq!(["v0.4.9", "v0.5.0"].map(level_of), [3, 4]);
         assert_eq!(["v0.100.0", "v9"].map(level_of), [Release::CURRENT.level; 2]);
     }
 }

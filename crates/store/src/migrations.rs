@@ -102,6 +102,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         88 "0088_shared_records_min_75",
         90 "0090_continuity_min_75",
         91 "0091_checkpoint_log_min_75",
+        92 "0092_feature_level_4_min_75",
     ],
 };
 

@@ -12,7 +12,7 @@ use super::{Finding, Repo};
 const FOLDERS: [&str; 2] = ["/migrations/sqlite/", "/migrations/postgres/"];
 
 /// The schema version of the last release. Raise it when a release's fixtures are recorded.
-pub(crate) const RELEASED_SCHEMA: u32 = 84;
+pub(crate) const RELEASED_SCHEMA: u32 = 91;
 
 /// Statements that can break a running release, as sequences of keywords.
 const CONTRACTING: [&str; 9] = [

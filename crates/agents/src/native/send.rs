@@ -22,6 +22,8 @@ use crate::model::{
 };
 use crate::router::Router;
 
+/// The feature level of the first release that derives a message's ID from its action's key.
+const MESSAGE_IDS_LEVEL: u32 = 3;
 const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
 const NO_QUORUM_WAIT: Duration = Duration::from_millis(250);
 const STOPPED_WAIT: Duration = Duration::from_secs(5);
@@ -145,12 +147,13 @@ impl SendToAgent {
 
     /// Such a member would retry a message under the action's key, and deliver it twice if it had another ID.
     fn has_earlier_member(&self) -> bool {
-        let cluster =
-            self.host.store().cluster().filter(|cluster| cluster.feature_level() < Release::CURRENT.level);
-        cluster.is_some_and(|cluster| {
-            cluster.view().members.iter().any(|member| {
-                member.report.as_ref().is_none_or(|report| Release::find_earlier(&report.version).is_some())
-            })
+        let Some(cluster) = self.host.store().cluster() else { return false };
+        if cluster.feature_level() >= MESSAGE_IDS_LEVEL {
+            return false;
+        }
+        cluster.view().members.iter().any(|member| match &member.report {
+            Some(report) => !derives_message_ids(&report.version),
+            None => true,
         })
     }
 
@@ -184,5 +187,22 @@ impl SendToAgent {
                 .and_then(|cause| cause.via)
                 .is_some_and(|via| via.id == agent.id().uuid());
         Ok((is_message || is_own) && !manifest.events.contains(&envelope.event_type))
+    }
+}
+
+/// Whether a release gives an action's message the ID that is derived from the action's key.
+fn derives_message_ids(version: &str) -> bool {
+    Release::find_earlier(version).is_none_or(|release| release.level >= MESSAGE_IDS_LEVEL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_releases_before_0_4_choose_other_message_ids() {
+        assert!(!derives_message_ids("0.3.0"));
+        assert!(derives_message_ids("0.4.0"));
+        assert!(derives_message_ids(env!("CARGO_PKG_VERSION")));
     }
 }

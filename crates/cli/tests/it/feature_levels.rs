@@ -47,6 +47,9 @@ mod external {
     }
 }
 
+const LISTEN: &str = r#"LISTEN "bowline_tail";LISTEN "bowline_changes";"#;
+const SCHEMA_0_3: i64 = 84;
+const SCHEMA_0_4: i64 = 91;
 pub(crate) const STATUS: &str = "/api/v1/upgrade";
 pub(crate) const FINALIZE: &str = "/api/v1/upgrade/finalize";
 
@@ -76,13 +79,21 @@ pub(crate) fn assert_gated(response: &Answer, node: &str) {
 pub(crate) async fn old_node(site: &TestSite, name: &str) -> PgConnection {
     let url = format!("{}&application_name={name}", site.database_url().unwrap());
     let mut session = PgConnection::connect(&url).await.unwrap();
-    session.execute(r#"LISTEN "bowline_tail";LISTEN "bowline_changes";"#).await.unwrap();
+    session.execute(LISTEN).await.unwrap();
     session
 }
 
-/// Whether a binary with the schema of version 0.3.0 opens the store.
-async fn previous_release_opens(site: &TestSite) -> bool {
-    let schema = bowline_node::schema().up_to(84);
+/// Makes the session of an old node report a level, as nodes do from version 0.4.0 on.
+async fn report_level(session: &mut PgConnection, level: i32) {
+    let lock = sqlx::query("SELECT pg_advisory_lock_shared(x'626c766c'::int, $1)");
+    lock.bind(level).execute(&mut *session).await.unwrap();
+    // A node is recognized by the last statement of its listening session.
+    session.execute(LISTEN).await.unwrap();
+}
+
+/// Whether a binary that knows this schema version opens the store.
+async fn release_opens(site: &TestSite, schema_version: i64) -> bool {
+    let schema = bowline_node::schema().up_to(schema_version);
     let opened: Result<Box<dyn LineStore>, _> = match site.database_url() {
         Some(url) => PostgresStore::open(PostgresConfig { schema, ..PostgresConfig::at(url) })
             .await
@@ -208,7 +219,7 @@ async fn every_feature_is_rejected_while_an_old_node_is_connected(site: Arc<Test
     assert_gated(&put_policy(&api).await, "old-gateway");
     assert_gated(&api.post(FINALIZE, "").await, "old-gateway");
     let status = person.asks("upgrade status").await;
-    assert_eq!((&status["features"], possible(&status)), (&json!([]), vec!["0.3.0", "612256ba"]));
+    assert_eq!((&status["features"], possible(&status)), (&json!([]), vec!["0.4.0", "0.3.0", "612256ba"]));
     assert_eq!(
         (&status["nodes"][0]["level"], &status["nodes"][1]["level"]),
         (&status["supported_level"], &Value::Null)
@@ -226,7 +237,7 @@ async fn every_feature_is_rejected_while_an_old_node_is_connected(site: Arc<Test
     let status = person.asks("upgrade status").await;
     assert_eq!(
         (status["features"].as_array().unwrap().len(), possible(&status)),
-        (11, vec!["0.3.0"]),
+        (11, vec!["0.4.0", "0.3.0"]),
         "{status}"
     );
 }
@@ -279,20 +290,21 @@ async fn a_rollback_is_possible_until_a_feature_is_used(site: Arc<TestSite>) {
     assert_eq!(node.api().get(STATUS).await.json()["level"], 1);
     put_policy(&node.api()).await.json();
     stop(node).await;
-    assert_eq!(possible(&offline(&site, "data", "upgrade status").await.json(0)), ["0.3.0"]);
+    assert_eq!(possible(&offline(&site, "data", "upgrade status").await.json(0)), ["0.4.0", "0.3.0"]);
     assert!(roll_back("612256ba").await.must(1).stderr.contains("agent_policies"));
     until(async || roll_back("5031aad3").await.code == Some(0)).await;
-    assert!(previous_release_opens(&site).await);
+    assert!(release_opens(&site, SCHEMA_0_3).await);
     assert!(roll_back("612256ba").await.must(1).stderr.contains("FEATURES_USED"));
 }
 
 async fn a_finalized_database_rejects_the_previous_release_even_after_a_restore(site: Arc<TestSite>) {
     let spec = site.node("data");
     stop(spec.start().await).await;
-    assert!(!previous_release_opens(&site).await, "it would use features without raising the level");
+    assert!(!release_opens(&site, SCHEMA_0_3).await, "it would use features without raising the level");
     until(async || offline(&site, "data", "upgrade rollback --to 0.3.0").await.code == Some(0)).await;
     stop(spec.start().await).await;
-    assert!(previous_release_opens(&site).await);
+    assert!(release_opens(&site, SCHEMA_0_3).await);
+    assert!(release_opens(&site, SCHEMA_0_4).await);
     let node = spec.start().await;
     let person = Person::with_key(&site, &node, ADMIN_KEY);
     person.types("upgrade finalize").await.must(2);
@@ -302,10 +314,11 @@ async fn a_finalized_database_rejects_the_previous_release_even_after_a_restore(
     stop(node).await;
     for command in ["backup create --destination backup", "backup restore --replace --destination backup"] {
         offline(&site, "data", command).await.must(0);
-        assert!(!previous_release_opens(&site).await);
-        assert!(
-            offline(&site, "data", "upgrade rollback --to 0.3.0").await.must(1).stderr.contains("finalized")
-        );
+        for (release, schema_version) in [("0.3.0", SCHEMA_0_3), ("0.4.0", SCHEMA_0_4)] {
+            assert!(!release_opens(&site, schema_version).await);
+            let rollback = offline(&site, "data", &format!("upgrade rollback --to {release}")).await;
+            assert!(rollback.must(1).stderr.contains("finalized"));
+        }
     }
     assert_eq!(spec.start().await.api().get("/ready").await.status, 200);
 }
@@ -322,7 +335,7 @@ async fn features_of_agents_and_the_chain_prevent_a_rollback(site: Arc<TestSite>
 
 async fn a_cluster_is_finalized_only_with_every_member(site: Arc<TestSite>) {
     let mut cluster = TestCluster::of(&site, 3).await;
-    assert_eq!(possible(&cluster.api(1).get(STATUS).await.json()), ["0.3.0"]);
+    assert_eq!(possible(&cluster.api(1).get(STATUS).await.json()), ["0.4.0", "0.3.0"]);
     cluster.stop(3).await;
     assert_gated(&cluster.api(2).post(FINALIZE, "").await, "node-3");
     assert_eq!(cluster.api(2).get(STATUS).await.json()["level"], 2);
@@ -332,15 +345,20 @@ async fn a_cluster_is_finalized_only_with_every_member(site: Arc<TestSite>) {
     assert_eq!(status["members"][2], json!({"name": "node-3", "level": status["supported_level"]}));
     cluster.kill(3);
     assert!(possible(&offline(&site, "node-3", "upgrade status").await.json(0)).is_empty());
-    let downgrade = cluster.api(1).post("/api/v1/cluster/upgrade", r#"{"version":"v0.3.0"}"#).await;
+    let downgrade = cluster.api(1).post("/api/v1/cluster/upgrade", r#"{"version":"v0.4.0"}"#).await;
     assert!(downgrade.refused(409, "AGENT_STATE_CONFLICT").contains("feature level"), "{downgrade:?}");
 }
 
 async fn released_data_keeps_the_level_of_its_release(site: Arc<TestSite>) {
-    for (release, level) in [("612256ba", 1), ("5031aad3", 2)] {
+    for (release, level) in [("612256ba", 1), ("5031aad3", 2), ("45a44443", 3)] {
         let recording = Recording::unpack(&site, &Path::new(FIXTURES).join(release)).await;
         assert_eq!(offline(&site, "data", "upgrade status").await.json(0)["level"], level);
-        let old = if site.database_url().is_some() { Some(old_node(&site, "old").await) } else { None };
+        let mut old = if site.database_url().is_some() { Some(old_node(&site, "old").await) } else { None };
+        if let Some(session) = old.as_mut()
+            && level >= 3
+        {
+            report_level(session, level).await;
+        }
         let node = recording.start("gateway,sidecar,chain,agents,indexer,triggers").await;
         let api = recording.api(&node, "API_PORT");
         let status = api.get(STATUS).await.json();
@@ -350,7 +368,7 @@ async fn released_data_keeps_the_level_of_its_release(site: Arc<TestSite>) {
         );
         if old.is_some() {
             // The features of the previous release stay available while its nodes are replaced.
-            assert_eq!(put_policy(&api).await.status, if level == 2 { 200 } else { 503 });
+            assert_eq!(put_policy(&api).await.status, if level == 1 { 503 } else { 200 });
             assert_gated(&api.post(FINALIZE, "").await, "`old`");
         }
         stop(node).await;

@@ -1,7 +1,7 @@
 //! The releases with their feature levels, and the features that each level adds.
 //!
 //! Names and levels are stored, so released entries never change. A new stored format, or a new meaning of a stored value,
-//! needs a feature here at [`Release::CURRENT`].
+//! needs a feature here at the newest level. Name that level's constant: [`Release::CURRENT`] moves with every release.
 
 /// A release that can share its data with the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,15 +18,16 @@ pub struct Release {
 
 const LEVEL_1: Release = Release { name: "612256ba", commit: Some("612256ba"), level: 1, schema_version: 75 };
 const LEVEL_2: Release = Release { name: "0.3.0", commit: Some("5031aad3"), level: 2, schema_version: 84 };
-const LEVEL_3: Release = Release { name: "0.4.0", commit: None, level: 3, schema_version: 91 };
+const LEVEL_3: Release = Release { name: "0.4.0", commit: Some("45a44443"), level: 3, schema_version: 91 };
+const LEVEL_4: Release = Release { name: "0.5.0", commit: None, level: 4, schema_version: 92 };
 
 impl Release {
     /// This build.
-    pub const CURRENT: Self = LEVEL_3;
+    pub const CURRENT: Self = LEVEL_4;
     /// The release whose level a new database has.
     pub const OLDEST: Self = LEVEL_1;
     /// The targets of a rollback, newest first.
-    pub const EARLIER: [Self; 2] = [LEVEL_2, LEVEL_1];
+    pub const EARLIER: [Self; 3] = [LEVEL_3, LEVEL_2, LEVEL_1];
 
     /// The earlier release with this version or commit hash.
     pub fn find_earlier(name: &str) -> Option<Self> {
@@ -83,31 +84,31 @@ impl Feature {
     /// Blocks with version 2 of the execution rules.
     pub const CHAIN_RULES_2: Self = Self { name: "chain_rules_2", since: LEVEL_2 };
     /// Approval steps that 0.3.0 would count differently.
-    pub const APPROVAL_SEATS: Self = Self { name: "approval_seats", since: Release::CURRENT };
+    pub const APPROVAL_SEATS: Self = Self { name: "approval_seats", since: LEVEL_3 };
     /// Filters on who signed an event.
-    pub const SIGNED_BY: Self = Self { name: "signed_by", since: Release::CURRENT };
+    pub const SIGNED_BY: Self = Self { name: "signed_by", since: LEVEL_3 };
     /// An `Idempotency-Key` template in the headers of an agent's tool.
-    pub const TOOL_KEYS: Self = Self { name: "tool_keys", since: Release::CURRENT };
+    pub const TOOL_KEYS: Self = Self { name: "tool_keys", since: LEVEL_3 };
     /// Templates that read `original_payload`.
-    pub const ORIGINAL_PAYLOAD: Self = Self { name: "original_payload", since: Release::CURRENT };
+    pub const ORIGINAL_PAYLOAD: Self = Self { name: "original_payload", since: LEVEL_3 };
     /// Imports whose native actions are cancelled.
-    pub const IMPORT_MARKS: Self = Self { name: "import_marks", since: Release::CURRENT };
+    pub const IMPORT_MARKS: Self = Self { name: "import_marks", since: LEVEL_3 };
     /// Payments that are named after an EVM log's position. Version 0.3.0 would pay again for a log that is mined again.
-    pub const LOG_PAYMENTS: Self = Self { name: "log_payments", since: Release::CURRENT };
+    pub const LOG_PAYMENTS: Self = Self { name: "log_payments", since: LEVEL_3 };
     /// Named actions, their calls and their settings. Version 0.3.0 would let a call's approval be edited.
-    pub const NAMED_ACTIONS: Self = Self { name: "named_actions", since: Release::CURRENT };
+    pub const NAMED_ACTIONS: Self = Self { name: "named_actions", since: LEVEL_3 };
     /// Cancelled stories, and clients' events that join a story.
-    pub const STORY_CONTROL: Self = Self { name: "story_control", since: Release::CURRENT };
+    pub const STORY_CONTROL: Self = Self { name: "story_control", since: LEVEL_3 };
     /// Passkeys, and workflows that require them. Version 0.3.0 would let a password decide.
-    pub const PASSKEYS: Self = Self { name: "passkeys", since: Release::CURRENT };
+    pub const PASSKEYS: Self = Self { name: "passkeys", since: LEVEL_3 };
     /// Archival policies of whole organizations. Version 0.3.0 cannot read the rows of archived approvals.
-    pub const ORGANIZATION_ARCHIVE: Self = Self { name: "organization_archive", since: Release::CURRENT };
+    pub const ORGANIZATION_ARCHIVE: Self = Self { name: "organization_archive", since: LEVEL_3 };
     /// Erased approvals, which version 0.3.0 would report as damaged.
-    pub const APPROVAL_ERASURE: Self = Self { name: "approval_erasure", since: Release::CURRENT };
+    pub const APPROVAL_ERASURE: Self = Self { name: "approval_erasure", since: LEVEL_3 };
     /// An inbound source that also accepts its previous secret.
-    pub const INBOUND_ROTATION: Self = Self { name: "inbound_rotation", since: Release::CURRENT };
+    pub const INBOUND_ROTATION: Self = Self { name: "inbound_rotation", since: LEVEL_3 };
     /// The checkpoint log, which a restore by version 0.3.0 would rewind.
-    pub const CHECKPOINT_LOG: Self = Self { name: "checkpoint_log", since: Release::CURRENT };
+    pub const CHECKPOINT_LOG: Self = Self { name: "checkpoint_log", since: LEVEL_3 };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 
@@ -136,6 +137,7 @@ mod tests {
 
     #[test]
     fn a_release_is_found_by_version_or_commit() {
+        assert_eq!(["0.4.0", "45a44443"].map(Release::find_earlier), [Some(LEVEL_3); 2]);
         let levels = ["0.3.0", "v0.3.0", "5031aad3f00d", "612256ba", "0.1.1", "125fd1f8", ""]
             .map(|name| Release::find_earlier(name).map(|release| release.level));
         assert_eq!(levels, [Some(2), Some(2), Some(2), Some(1), None, None, None]);

@@ -1,0 +1,1 @@
+-- No table changes. The first use of a feature of level 4 renames this migration, which stops every earlier release.
