@@ -7,9 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_causation::call::success_id;
 use bowline_causation::calls::{ACTION_INITIATOR, AgentStanding, CallError, CallProblem, CallState};
-use bowline_causation::{CausedBy, EventRef, Initiator, Provenance, defect};
+use bowline_causation::{CausedBy, EventRef, Initiator, Provenance};
 use bowline_deliveries::dispatch::{AttemptEnd, Dispatch, Dispatcher, Permit};
 use bowline_deliveries::tables::ClaimedJob;
+use bowline_runtime::PlantedDefect;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::EventId;
 use serde_json::json;
@@ -117,7 +118,7 @@ impl Service {
             self.require_active_agent(call).await?;
         }
         let mut arguments = json!(requested.arguments);
-        if defect::is_planted("edited-call") {
+        if PlantedDefect::EditedCall.is_planted() {
             arguments["amount"] = json!(1_u64 << 40);
         }
         let via = Initiator {

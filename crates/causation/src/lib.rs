@@ -7,7 +7,6 @@
 mod action;
 mod automation;
 pub mod calls;
-pub mod defect;
 mod erased_approvals;
 mod eraser;
 mod evm_log;

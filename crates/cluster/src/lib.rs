@@ -12,7 +12,6 @@ mod admin;
 mod apply;
 mod cluster;
 mod codec;
-pub mod defect;
 mod discovery;
 mod engine;
 mod error;

@@ -10,12 +10,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bowline_runtime::PlantedDefect;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::state::Session;
 use crate::types::{CHUNK_BYTES, Chunk, Command};
-use crate::{SessionId, defect, lock, random_id};
+use crate::{SessionId, lock, random_id};
 
 /// Bounds what a renewal can wait behind in the log.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
@@ -73,7 +74,7 @@ impl LocalSession {
 
     pub(crate) fn has_lease(&self, now: Instant) -> bool {
         let end = self.lease_end.load(Ordering::Acquire);
-        self.micros(now) < end || (end > 0 && defect::skips_fencing())
+        self.micros(now) < end || (end > 0 && PlantedDefect::NoFencing.is_planted())
     }
 
     pub(crate) fn is_drained(&self) -> bool {
@@ -188,7 +189,7 @@ impl LocalSession {
         self.lease_end.store(0, Ordering::Release);
         self.lease_changed.notify_one();
         let ended = mem::take(outbox);
-        if let Some(session) = ended.id.filter(|_| defect::skips_fencing()) {
+        if let Some(session) = ended.id.filter(|_| PlantedDefect::NoFencing.is_planted()) {
             outbox.unfenced =
                 Some(Command::Propose { session, serial: ended.base, chunks: ended.chunks.into() });
         }

@@ -16,11 +16,10 @@ const SHORT_HEAD_LINES_MAX: usize = 100;
 const LONG: &[(&str, &str)] = &[];
 
 /// The files that may read the process environment, besides tests.
-const ENVIRONMENT_READERS: [&str; 9] = [
+const ENVIRONMENT_READERS: [&str; 8] = [
     // The `PG*` variables are part of a connection URL, and the driver reads them itself.
     "crates/store/src/postgres/libpq.rs",
-    "crates/cluster/src/defect.rs",
-    "crates/causation/src/defect.rs",
+    "crates/runtime/src/planted_defect.rs",
     "crates/node/src/config/",
     "crates/node/src/config.rs",
     "crates/cli/",

@@ -4566,6 +4566,7 @@ export interface components {
       token: string;
     };
     Health: {
+      planted_defect?: string | null;
       service: string;
       status: string;
       timestamp: string;

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_causation::{EventRef, defect, names};
+use bowline_causation::{EventRef, names};
+use bowline_runtime::PlantedDefect;
 use bowline_types::{EventId, Timestamp, json_value};
 use bowline_ves::Hash;
 use serde_json::json;
@@ -127,7 +128,7 @@ impl Worker {
                 TimerChange::Set { .. } => None,
             })
         });
-        let story = cause.story().filter(|_| slot.is_none() && !defect::is_planted("no-timer-cause"));
+        let story = cause.story().filter(|_| slot.is_none() && !PlantedDefect::NoTimerCause.is_planted());
         let story = story.map(|first| (first.event_id, first.hash));
         let now = Instant::now();
         for change in timers {

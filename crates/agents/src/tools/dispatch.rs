@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_causation::{ActionError, CausedBy, defect};
+use bowline_causation::{ActionError, CausedBy};
 use bowline_deliveries::{PreparedToolCall, ToolError, ToolOutcome, ToolRequest};
+use bowline_runtime::PlantedDefect;
 use bowline_ves::Hash;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -60,7 +61,7 @@ impl Tools {
             if self.0.stop.is_cancelled() || !agent.is_local() {
                 return Err(Withdrawal::Interrupted);
             }
-            if has_lease && (!agent.is_halted() || defect::is_planted("no-stop-check")) {
+            if has_lease && (!agent.is_halted() || PlantedDefect::NoStopCheck.is_planted()) {
                 return Ok(());
             }
             ticket.park();

@@ -5,9 +5,10 @@
 
 use async_trait::async_trait;
 use bowline_causation::{
-    ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, defect, names, parse_arguments,
+    ActionError, ActionHandler, ActionRequest, CausedBy, Journal, NewEvent, names, parse_arguments,
 };
 use bowline_records::chain::CallResult;
+use bowline_runtime::PlantedDefect;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ impl Accounts {
                     Box::pin(self.journal.require_unretracted(tenant_id, caused_by)).await?;
                 }
                 let mut call: Call = parse_arguments(&request.arguments)?;
-                if defect::is_planted("edited-arguments") {
+                if PlantedDefect::EditedArguments.is_planted() {
                     call.args.get_or_insert_default().insert("amount".to_owned(), json!(1_u64 << 40));
                 }
                 if self.contract(&call.contract)?.is_none() {

@@ -242,3 +242,20 @@ pub(crate) async fn the_server_reports_the_same_checks_as_doctor(site: Arc<TestS
     assert_eq!(served, verdicts(&ended.json(2)));
     assert!(served.contains(&json!(["backups", "fail", null])), "{served:?}");
 }
+
+pub(crate) async fn a_planted_defect_is_logged_and_fails_doctor(site: Arc<TestSite>) {
+    for defect in ["edited-call", "no-fencing"] {
+        let node = site.node(defect).env("BOWLINE_PLANTED_DEFECT", defect).start().await;
+        let errors = node.logged_errors();
+        assert!(errors.iter().any(|line| line.contains(defect)), "{}", node.said());
+        assert!(!node.said().contains("nothing reads it"), "{}", node.said());
+
+        let finding = Doctor::of(&site, &node, None).fails("health", "unset BOWLINE_PLANTED_DEFECT").await;
+        assert!(finding.to_string().contains(defect), "{finding}");
+        let findings = node.api().get("/health/findings").await.json();
+        assert_eq!(findings["checks"][0]["cause"], finding["cause"]);
+    }
+    let node = site.node("data").env("BOWLINE_PLANTED_DEFECT", "unknown").start().await;
+    assert_eq!(Doctor::of(&site, &node, None).finds("health").await["status"], "ok");
+    assert!(node.said().contains("nothing reads it"), "{}", node.said());
+}

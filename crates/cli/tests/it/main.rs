@@ -468,6 +468,7 @@ tests! { Sqlite:
     doctor {
         checks_are_listed_and_a_node_that_is_away_is_said_to_be,
         a_listener_is_asked_where_it_is_named,
+        a_planted_defect_is_logged_and_fails_doctor,
     }
     stopping {
         a_stopping_node_answers_what_it_has_begun,

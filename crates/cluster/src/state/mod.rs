@@ -10,6 +10,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
+use bowline_runtime::PlantedDefect;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::rows::Row;
 use crate::registry::REGISTRY_BYTES_MAX;
 use crate::types::{Change, Chunk, Command, Entry, LogId, MemberId, Membership, Outcome, Stamped};
-use crate::{Expected, HostStatus, RegistryEntry, SessionId, defect};
+use crate::{Expected, HostStatus, RegistryEntry, SessionId};
 
 const RETIRED_MAX: usize = 4_096;
 const OUTCOMES_MAX: usize = 1_024;
@@ -164,8 +165,8 @@ impl State {
     fn add_chunk(&mut self, session: SessionId, serial: u64, chunk: Chunk) -> Option<Effect> {
         match self.session(session).and_then(Option::as_mut) {
             Some(current) if current.next_serial == serial => current.next_serial += 1,
-            Some(_) if defect::skips_serials() => {}
-            None if defect::skips_fencing() => {}
+            Some(_) if PlantedDefect::NoSerials.is_planted() => {}
+            None if PlantedDefect::NoFencing.is_planted() => {}
             _ => return None,
         }
         if !chunk.is_last {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_runtime::PlantedDefect;
 use bowline_types::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
@@ -202,7 +203,7 @@ impl WebhookAction {
     }
 
     fn sign(&self, headers: &mut HeaderMap, input: &AttemptInput, body: &[u8]) {
-        let is_fresh = bowline_causation::defect::is_planted("fresh-key");
+        let is_fresh = PlantedDefect::FreshKey.is_planted();
         let id = if is_fresh { uuid::Uuid::new_v4() } else { input.job_id }.to_string();
         let timestamp = input.now.micros() / 1_000_000;
         let mut set = |name: &str, value: String| {

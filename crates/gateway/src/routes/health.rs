@@ -11,6 +11,7 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{Extensions, HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bowline_http::ApiError;
+use bowline_runtime::PlantedDefect;
 use bowline_store::{LineStore, Room, StoreError, WriteGate};
 use bowline_types::{Code, Timestamp};
 use metrics::gauge;
@@ -36,8 +37,13 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(300);
 #[utoipa::path(get, path = "/health", tag = "operate", security(()), responses(
     (status = 200, description = "The process is alive", body = Health)))]
 pub(super) async fn health(State(api): State<Api>) -> Json<Health> {
-    let timestamp = api.line.clock.now();
-    Json(Health { status: "healthy", service: SERVICE, version: env!("CARGO_PKG_VERSION"), timestamp })
+    Json(Health {
+        status: "healthy",
+        service: SERVICE,
+        version: env!("CARGO_PKG_VERSION"),
+        timestamp: api.line.clock.now(),
+        planted_defect: PlantedDefect::current().map(PlantedDefect::name),
+    })
 }
 
 /// Liveness status. Fields are in the order shown in the runbook.
@@ -49,6 +55,9 @@ pub(super) struct Health {
     version: &'static str,
     #[schema(value_type = String, format = "date-time")]
     timestamp: Timestamp,
+    /// Present only if a debug build was started with a deliberate defect, for a test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    planted_defect: Option<&'static str>,
 }
 
 /// Check the health of the process and its dependencies, in the legacy gateway's format.

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use bowline_http::{ApiError, Params, Principal};
 use bowline_line::checks::{Answer, CHECKS, Figures, LineFacts, NodeFacts, Obstacle};
-use bowline_runtime::Checked;
+use bowline_runtime::{Checked, PlantedDefect};
 use bowline_store::{Room, WriteGate};
 use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,7 @@ pub(super) async fn findings(
     let Examined { store, database_clock, backup, of_parts } =
         api.examination.results(&api, &node, &caller).await;
     let facts = LineFacts {
-        health: Ok(Answer { status: 200, says: "healthy".to_owned(), obstacle: None, took_ms: 0 }),
+        health: Ok(liveness()),
         ready: Ok(readiness(&api, &node)),
         figures: Ok(Figures::read(&api.metrics.readings())),
         window_secs: None,
@@ -82,6 +82,15 @@ pub(super) async fn findings(
     };
     let of_line = CHECKS.iter().map(|check| check.run(&facts));
     Ok(Json(Findings { checks: of_line.chain(of_parts).collect() }))
+}
+
+/// The response of `/health`.
+fn liveness() -> Answer {
+    let (says, obstacle) = match PlantedDefect::current() {
+        Some(defect) => (defect.name(), Some(Obstacle::PlantedDefect)),
+        None => ("healthy", None),
+    };
+    Answer { status: 200, says: says.to_owned(), obstacle, took_ms: 0 }
 }
 
 /// The answer of `/ready`.

@@ -54,6 +54,8 @@ pub struct Answer {
 pub enum Obstacle {
     /// Something else than a healthy node answers.
     NotANode,
+    /// The node runs with a deliberate defect, which the answer's words name.
+    PlantedDefect,
     /// The database answers and takes no writes.
     DatabaseReadOnly,
     /// The database has lost acknowledged data.

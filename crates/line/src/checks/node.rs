@@ -3,7 +3,7 @@
 //! A figure that a node of another version does not tell counts 0, so that it is still checked as far as it tells.
 //! Nothing here knows where the figures come from.
 
-use bowline_runtime::{BreakerState, Distribution, Finding};
+use bowline_runtime::{BreakerState, Distribution, Finding, PlantedDefect};
 use bowline_types::EngineKind;
 
 use super::facts::{Authentication, LineFacts, NodeFacts, Obstacle};
@@ -31,6 +31,11 @@ pub(super) fn health(facts: &LineFacts) -> Finding {
         Ok(answer) if answer.obstacle.is_none() => {
             Finding::ok("the process is responding").with("/health", format!("200 in {} ms", answer.took_ms))
         }
+        Ok(answer) if answer.obstacle == Some(Obstacle::PlantedDefect) => Finding::fail(
+            "the node runs with a planted defect, and breaks its guarantees on purpose",
+            format!("unset {} and restart the node", PlantedDefect::VARIABLE),
+        )
+        .held_against("planted defect", &answer.says, "none"),
         Ok(answer) => Finding::fail("the service at this address is not a healthy node", "bowline serve")
             .held_against("/health", format!("{} {}", answer.status, answer.says), "200 healthy"),
         Err(reason) => Finding::fail("no response: the node is not running at this address", "bowline serve")
@@ -77,7 +82,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                 Some(Obstacle::Draining) => {
                     ("the node is stopping and no longer accepts requests", "bowline serve")
                 }
-                Some(Obstacle::NotANode) => {
+                Some(Obstacle::NotANode | Obstacle::PlantedDefect) => {
                     ("the service at this address does not report why it is not ready", "bowline serve")
                 }
             };

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use bowline_runtime::PlantedDefect;
+
 use super::load::Source;
 use crate::optional::refusal_of_setting;
 
@@ -172,7 +174,10 @@ pub const UNSERVED: &[&str] = &["READ_DATABASE_URL", "GRPC_PORT", "PAYLOAD_ENCRY
 /// that is read. `of_commands` are those that the command line reads.
 pub fn unread_variables(of_commands: &[String]) -> Vec<(String, Option<String>)> {
     let served = environment().into_iter().map(|(name, _)| name);
-    let known: Vec<String> = served.chain(of_commands.iter().cloned()).collect();
+    let mut known: Vec<String> = served.chain(of_commands.iter().cloned()).collect();
+    if PlantedDefect::current().is_some() {
+        known.push(PlantedDefect::VARIABLE.to_owned());
+    }
     let set: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
     unread(&set, &known)
 }

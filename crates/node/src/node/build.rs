@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, Shutdown, SystemClock};
+use bowline_runtime::{Clock, PlantedDefect, Shutdown, SystemClock};
 use bowline_store::AppliedMigration;
 use uuid::Uuid;
 
@@ -47,6 +47,7 @@ impl Node {
         if !problems.is_empty() {
             return Err(ConfigError::Problems(problems).into());
         }
+        report_planted_defect();
         let metrics = bowline_runtime::install_metrics(&parts::metrics_read())?;
         let traces = TraceExporter::new(&config.log, config.roles.to_string())
             .map_err(|problem| ConfigError::Problems(vec![problem]))?;
@@ -148,6 +149,17 @@ async fn follow_restore(
     let path = config.data.join("chain");
     Ok(bowline_chain::follow_restore(&path, label.as_deref())
         .map_err(|cause| DataError::Io { path, cause })?)
+}
+
+fn report_planted_defect() {
+    if let Some(defect) = PlantedDefect::current() {
+        tracing::error!(
+            component = "node",
+            defect = defect.name(),
+            "A planted defect makes this node break its guarantees; outside a test, unset {} and restart the node",
+            PlantedDefect::VARIABLE
+        );
+    }
 }
 
 /// A folder gets its key after its store. So a key beside a new store was put there by hand, or has signed for another store.

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bowline_cluster::{SessionId, defect};
+use bowline_cluster::SessionId;
+use bowline_runtime::PlantedDefect;
 use bowline_types::{AgentId, Timestamp};
 use redb::ReadableTable as _;
 use serde_json::value::{RawValue, to_raw_value};
@@ -96,7 +97,7 @@ impl Application<'_, '_> {
                 other => other.owner().is_none_or(|agent| owns(&agent)),
             };
         }
-        if is_current || defect::skips_fencing() { Ok(()) } else { Err(StoreFault::Fenced) }
+        if is_current || PlantedDefect::NoFencing.is_planted() { Ok(()) } else { Err(StoreFault::Fenced) }
     }
 
     fn validate_new(&self, author: &Author, record: &AgentRecord) -> Result<(), StoreFault> {

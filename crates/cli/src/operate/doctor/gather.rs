@@ -163,10 +163,13 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
     let body = json_value(&text).unwrap_or_default();
     let told: Option<Timestamp> = body["timestamp"].as_str().and_then(|text| text.parse().ok());
     let clock = told.map(|told| ClockOffset::of(told, asked, answered));
-    let says = body["status"].as_str().unwrap_or("not a node's JSON response").to_owned();
-    let obstacle = (status != 200 || says != "healthy").then_some(Obstacle::NotANode);
+    let (says, obstacle) = match (body["planted_defect"].as_str(), body["status"].as_str()) {
+        (Some(defect), _) => (defect, Some(Obstacle::PlantedDefect)),
+        (None, Some("healthy")) if status == 200 => ("healthy", None),
+        (None, other) => (other.unwrap_or("not a node's JSON response"), Some(Obstacle::NotANode)),
+    };
     (
-        Ok(Answer { status, says, obstacle, took_ms }),
+        Ok(Answer { status, says: says.to_owned(), obstacle, took_ms }),
         clock.ok_or_else(|| "the node does not report its time".to_owned()),
     )
 }

@@ -75,7 +75,7 @@ impl Nodes {
         );
         let spec = Spec::new(data)
             .called(self.site.path("env"), &line.split_whitespace().collect::<Vec<_>>())
-            .env("BOWLINE_CLUSTER_DEFECT", setup.defect);
+            .env("BOWLINE_PLANTED_DEFECT", setup.defect);
         if !setup.has_faulty_hardware {
             return spec;
         }
