@@ -20,6 +20,7 @@ mod modules;
 mod sources;
 mod spdx;
 mod tree;
+mod wording;
 mod words;
 
 use std::fmt;
@@ -52,6 +53,7 @@ const RULES: &[(&str, Rule)] = &[
     ("no test is switched off and no code is missing", sources::unfinished),
     ("one module reads the environment", sources::environment),
     ("texts become values through `types::json`", json::values),
+    ("logic does not depend on wording", wording::comparisons),
     ("new types of the libraries can be extended", libraries::extensible_types),
     ("no machine's paths", words::machine_paths),
     ("no notes to self", words::notes),

@@ -92,6 +92,7 @@ function Failure({ title, error }: { title: string; error: unknown }) {
       </>
     );
   if (error instanceof ApiError && error.code === "SUBSYSTEM_DISABLED") {
+    const reason = (error.details as { reason?: unknown } | undefined)?.reason;
     return (
       <>
         <Heading text={title} />
@@ -99,7 +100,7 @@ function Failure({ title, error }: { title: string; error: unknown }) {
         <p>
           <Sentence text={error.remedy} />
         </p>
-        {error.message.includes("agents.enabled") && <Copyable text="agents: { enabled: true }" />}
+        {reason === "agents_disabled" && <Copyable text="agents: { enabled: true }" />}
       </>
     );
   }

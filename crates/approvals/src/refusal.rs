@@ -92,7 +92,11 @@ impl Refusal {
             _ if objection.is_of_the_person() => (403, "FORBIDDEN"),
             _ => (409, "TRANSITION_NOT_ALLOWED"),
         };
-        Self::new(status, code, objection.to_string()).with(json!({ "allowedTransitions": allowed }))
+        let mut details = json!({ "allowedTransitions": allowed });
+        if *objection == Objection::BoundToCall {
+            details["reason"] = bowline_runtime::Reason::BoundToCall.code().into();
+        }
+        Self::new(status, code, objection.to_string()).with(details)
     }
 
     /// The HTTP status.

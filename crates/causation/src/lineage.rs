@@ -9,7 +9,7 @@ use bowline_ves::Hash;
 use serde::Deserialize;
 
 use crate::calls::{ACTION_INITIATOR, CLIENT_INITIATOR};
-use crate::{ActionError, CausedBy, EventRef, Initiator, Journal, Link, STORY_IS_CANCELLED, call, names};
+use crate::{ActionError, CausedBy, EventRef, Initiator, Journal, Link, call, names};
 
 /// Actions in one chain of causes.
 const DEPTH_MAX: usize = 16;
@@ -67,7 +67,7 @@ impl Journal {
                 && !self.has_signed(tenant_id, call_id).await?
                 && !self.has_result(tenant_id, call_id).await?
             {
-                return Err(ActionError::Rejected(STORY_IS_CANCELLED.to_owned()));
+                return Err(ActionError::story_cancelled());
             }
         }
         if is_timer {

@@ -8,7 +8,7 @@ use bowline_types::{EventId, TenantId, json_value, public_tenant};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::{ActionError, CausedBy, EventRef, Journal, NewEvent, STORY_IS_CANCELLED, names};
+use crate::{ActionError, CausedBy, EventRef, Journal, NewEvent, names};
 
 /// The journal event that says that a chain retracted its cause.
 pub const EVENT_RETRACTED: &str = "event.retracted";
@@ -113,7 +113,7 @@ impl Journal {
     ) -> Result<(), ActionError> {
         let path = self.path_of(tenant_id, caused_by).await?;
         if self.is_cancelled(tenant_id, &path).await? {
-            return Err(ActionError::Rejected(STORY_IS_CANCELLED.to_owned()));
+            return Err(ActionError::story_cancelled());
         }
         self.retraction_in(&path).await?.map_or(Ok(()), |reason| Err(ActionError::Rejected(reason)))
     }

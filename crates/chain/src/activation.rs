@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::execution::ExecutionFault;
 use crate::{Header, Height};
 
-/// Identifies the fault of an unknown version. [`ExecutionFault`] is exhaustive in released versions and cannot gain a variant.
-const UPGRADE: &str = "upgrade bowline on this node and restart it";
-
 /// The height from which a version of the execution rules applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,15 +35,7 @@ pub(crate) fn next_rules(
 
 /// The rules of a version that the block at `height` uses.
 pub(crate) fn rules(version: u32, height: Height) -> Result<&'static Schedule, ExecutionFault> {
-    Schedule::of_version(version).ok_or_else(|| ExecutionFault::Engine(unknown(version, height)))
-}
-
-/// The message, if the fault is that of an unknown version.
-pub(crate) fn upgrade_notice(fault: &ExecutionFault) -> Option<&str> {
-    match fault {
-        ExecutionFault::Engine(message) if message.ends_with(UPGRADE) => Some(message),
-        _ => None,
-    }
+    Schedule::of_version(version).ok_or(ExecutionFault::UnknownRules { version, height })
 }
 
 pub(crate) fn problem(activations: &[Activation]) -> Option<String> {
@@ -58,12 +47,6 @@ pub(crate) fn problem(activations: &[Activation]) -> Option<String> {
         );
     }
     let newer = activations.iter().find(|one| Schedule::of_version(one.version).is_none())?;
-    Some(format!("chain.activations: {}", unknown(newer.version, newer.height)))
-}
-
-fn unknown(version: u32, height: Height) -> String {
-    let latest = Schedule::LATEST.version;
-    format!(
-        "block {height} uses version {version} of the execution rules, but this build supports versions 1 to {latest}; {UPGRADE}"
-    )
+    let fault = ExecutionFault::UnknownRules { version: newer.version, height: newer.height };
+    Some(format!("chain.activations: {fault}"))
 }

@@ -369,12 +369,10 @@ impl Shared {
 
     /// Records a ledger error. An error that only an operator can fix stops the chain on this node.
     pub(crate) fn report(&self, error: &LedgerError) {
-        if let LedgerError::Fault(fault) = error
-            && let Some(notice) = activation::upgrade_notice(fault)
-        {
-            return self.progress.stop(notice);
-        }
         let cause = match error {
+            LedgerError::Fault(fault @ ExecutionFault::UnknownRules { .. }) => {
+                return self.progress.stop(&fault.to_string());
+            }
             LedgerError::Diverged(_)
             | LedgerError::Ahead { .. }
             | LedgerError::Elsewhere(_)

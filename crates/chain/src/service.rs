@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_line::Handle as Line;
-use bowline_runtime::{Clock, Shutdown, TaskError, Tasks, compute};
+use bowline_runtime::{Clock, Reason, Shutdown, TaskError, Tasks, compute};
 use bowline_ves::SecretKey;
 
 use crate::answers::FoundReceipt;
@@ -279,7 +279,10 @@ impl Chain {
     /// There is no faucet, or it is empty.
     pub(crate) async fn faucet(&self, to: Account) -> Result<TxId, Refusal> {
         let _turn = self.own_turn.lock().await;
-        Ok(self.handle.faucet(to).await?)
+        self.handle.faucet(to).await.map_err(|refused| match self.config.faucet {
+            0 => Refusal::from(refused).because(Reason::NoFaucet),
+            _ => refused.into(),
+        })
     }
 
     /// Carries blocks to the outside ledger while this process makes them.

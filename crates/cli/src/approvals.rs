@@ -23,6 +23,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bowline_client::{Call, Client, Url};
+use bowline_runtime::Reason;
 use bowline_types::TenantId;
 use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
@@ -34,7 +35,7 @@ use self::decide::Verb;
 use crate::checkpoints::CheckpointArgs;
 use crate::terminal::args::parse_url;
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Exit, Failure, Origin, Outcome};
 use crate::terminal::local::Remembered;
 use crate::terminal::output;
 use crate::terminal::program::{self, BOWLINE, Program};
@@ -188,9 +189,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
 
 /// Replaces the general advice for an HTTP status with advice that fits approvals.
 fn with_advice(failure: Failure) -> Failure {
-    if failure.next.as_ref().is_some_and(|advice| advice.contains("`bowline approvals instances ")) {
-        return failure;
-    }
+    let reason = match &failure.origin {
+        Origin::Response { reason } => reason.as_deref(),
+        // The command has given more specific advice.
+        _ if failure.next.is_some() => return failure,
+        _ => None,
+    };
     let advice = match failure.code.as_deref() {
         Some("UNAUTHORIZED") => {
             "sign in with `bowline approvals sign-in LOGIN`, and pass the token (or an API key) in --api-key or BOWLINE_API_KEY"
@@ -205,7 +209,7 @@ fn with_advice(failure: Failure) -> Failure {
         Some("SIGNATURE_REQUIRED") => "specify your key file with --signing-key",
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
         Some("PASSKEY_REQUIRED") => "open the request in the console, where your passkey can sign it",
-        Some("FORBIDDEN") if failure.cause.contains("a new call of the action") => {
+        Some("FORBIDDEN") if Reason::BoundToCall.is_of_response(reason, &failure.cause) => {
             "call the action again with `bowline actions call` and a new --key"
         }
         Some("BUSY") => "try again",

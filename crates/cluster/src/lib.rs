@@ -62,7 +62,6 @@ pub use machine::*;
 #[doc(hidden)]
 pub use net::wire::check_decoders;
 pub use registry::{Expected, RegistryEntry};
-pub use reversion::LOST_WRITES;
 pub use settings::{DEFAULT_PORT, MEMBERS_MAX, Settings, Start, TlsFiles};
 pub use standby::{Standby, call_direct};
 pub use verify::{ReplicaCheck, Verification};

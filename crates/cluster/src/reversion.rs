@@ -11,6 +11,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use bowline_runtime::{LOST_WRITES_MARKER, Reason};
+
 use crate::codec::{damaged, seal, unseal};
 use crate::engine::Engine;
 use crate::net::raft::Link;
@@ -23,8 +25,6 @@ use crate::{ClusterError, RefusalReason, blocking, lock};
 pub(crate) const SERVICE: &str = "reversion";
 pub(crate) const COMMIT_FILE: &str = "committed";
 pub(crate) const FINDING_FILE: &str = "reversion";
-/// The start of the damage report of a member that may have the only copy of acknowledged writes.
-pub const LOST_WRITES: &str = "the majority has lost acknowledged writes";
 const REVERTED: &str = "its log lacks entries that it acknowledged, as after a return to a disk snapshot";
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -86,9 +86,12 @@ impl Node {
         if vote.leader_id <= committed.leader_id || !ids.into_iter().any(|id| contradicts(committed, id)) {
             return Ok(());
         }
+        let explanation =
+            format!("a member returned to an older copy of its data; {} still has them", self.settings.name);
         let problem = format!(
-            "{LOST_WRITES} up to log index {}, because a member returned to an older copy of its data; {} still has them",
-            committed.index, self.settings.name
+            "{LOST_WRITES_MARKER} up to log index {}: {}",
+            committed.index,
+            Reason::LostWrites.with_message(&explanation)
         );
         // A damaged member no longer syncs its state.
         self.applier.run(|worker| worker.sync()).await.map_err(ClusterError::failed)?;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bowline_runtime::Reason;
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -77,7 +78,7 @@ impl Node {
             }
             Standing::Damaged => {
                 let problem = self.replica.faults.damage().unwrap_or_default();
-                let fix = match problem.starts_with(crate::LOST_WRITES) {
+                let fix = match Reason::LostWrites.is_in(&problem) {
                     true => "doctor --check cluster_replicas".to_owned(),
                     false => format!("cluster rebuild --node {name} --from-peers"),
                 };

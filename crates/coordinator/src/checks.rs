@@ -2,8 +2,8 @@
 //!
 //! Each is a pure function of one node's status, and names the command that fixes what it finds.
 
-use bowline_cluster::{Health, LOST_WRITES, Standing};
-use bowline_runtime::{Check, Fact, Finding};
+use bowline_cluster::{Health, Standing};
+use bowline_runtime::{Check, Fact, Finding, Reason};
 
 use crate::model::{MemberStatus, Status};
 use crate::rollout::Phase;
@@ -200,7 +200,7 @@ fn event_log(status: &Status) -> Finding {
 
 fn replicas(status: &Status) -> Finding {
     let mut damage = status.members.iter().filter_map(|member| member.damage.as_deref());
-    if let Some(problem) = damage.find(|problem| problem.starts_with(LOST_WRITES)) {
+    if let Some(problem) = damage.find(|problem| Reason::LostWrites.is_in(problem)) {
         return Finding::fail(
             problem,
             "a rebuild discards those writes; see Reverted members in docs/guides/cluster.md first",

@@ -22,6 +22,7 @@ mod planted_defect;
 mod quota;
 mod rate_limit;
 mod readings;
+mod reason;
 mod recent;
 mod recorder;
 #[cfg(feature = "sealing")]
@@ -51,6 +52,7 @@ pub use planted_defect::PlantedDefect;
 pub use quota::{Quota, QuotaPermit, fits_share};
 pub use rate_limit::{RateLimit, Throttle};
 pub use readings::{Distribution, Reading, Readings};
+pub use reason::{LOST_WRITES_MARKER, RETRACTED_JOB_MARKER, Reason};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};

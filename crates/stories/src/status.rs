@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use bowline_causation::calls::{Call, CallError, CallFilter, CallState};
 use bowline_causation::work::{Work, WorkSource, WorkState};
-use bowline_causation::{Automation, Journal, STORY_IS_CANCELLED, names};
+use bowline_causation::{Automation, Journal, names};
 use bowline_http::ApiError;
+use bowline_runtime::Reason;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{Code, EventId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -112,7 +113,7 @@ impl Progress {
     pub(crate) fn include(&mut self, work: Work) {
         let is_expected = self.is_cancelled
             && work.kind != CALL
-            && matches!(&work.state, WorkState::Failed { message, .. } if message.contains(STORY_IS_CANCELLED));
+            && matches!(&work.state, WorkState::Failed { message, .. } if Reason::StoryCancelled.is_in(message));
         let is_covered = work.call_id.is_some_and(|id| {
             self.work
                 .iter()

@@ -73,6 +73,9 @@ pub enum Objection {
     /// The action is restricted to other people.
     #[error("only {0} may do this")]
     RestrictedTo(&'static str),
+    /// The request belongs to a call of a named action, so its data is fixed.
+    #[error("only a new call of the action may do this")]
+    BoundToCall,
     /// The workflow has `distinctApprovers`, and the person approved an earlier tier.
     #[error("this person approved an earlier tier, and the workflow requires a different approver for each")]
     EarlierTier,
@@ -98,6 +101,7 @@ impl Objection {
                 | Self::FourEyes
                 | Self::NotRequester
                 | Self::RestrictedTo(_)
+                | Self::BoundToCall
                 | Self::EarlierTier
         )
     }

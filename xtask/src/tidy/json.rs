@@ -11,7 +11,7 @@ use super::{Finding, Repo};
 const PARSERS: [&str; 3] = ["serde_json::from_str", "serde_json::from_slice", "serde_json::from_reader"];
 
 /// The crates that do not ship.
-const UNSHIPPED: [&str; 4] =
+pub(super) const UNSHIPPED: [&str; 4] =
     ["crates/bench/", "crates/conformance/", "crates/neighbours/", "crates/simulation/"];
 
 /// Texts become values through `types::json`.

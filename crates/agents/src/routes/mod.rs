@@ -127,7 +127,11 @@ impl AgentRoutes {
     fn open(&self) -> Result<&Arc<Open>, ApiError> {
         let problem = match self {
             Self::Here(open) => return Ok(open),
-            Self::Unset => "this node hosts no agents: set `agents.enabled`",
+            Self::Unset => {
+                let error =
+                    ApiError::new(Code::SubsystemDisabled, "this node hosts no agents: set `agents.enabled`");
+                return Err(error.with_details(serde_json::json!({ "reason": "agents_disabled" })));
+            }
             Self::OtherHost(explanation) => explanation.as_ref(),
             Self::Elsewhere => {
                 "another process hosts the agents; send the request to the one with the role `agents`"

@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_causation::{
-    ActionError, ActionKind, ActionRequest, Automation, Initiator, Provenance, STORY_IS_CANCELLED,
-};
+use bowline_causation::{ActionError, ActionKind, ActionRequest, Automation, Initiator, Provenance};
 use bowline_deliveries::{ToolError, ToolOutcome};
+use bowline_runtime::Reason;
 use bowline_types::{EventId, JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use futures_util::future::BoxFuture;
 use serde_json::value::{RawValue, to_raw_value};
@@ -128,7 +127,7 @@ impl Tools {
         let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via };
         let traced = self.query_log(trace).await;
         if let Err(ActionError::Rejected(problem) | ActionError::Loop(problem)) = &traced
-            && problem != STORY_IS_CANCELLED
+            && !Reason::StoryCancelled.starts(problem)
         {
             self.report_to_operator(call, problem);
         }

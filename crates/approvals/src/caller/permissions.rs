@@ -53,7 +53,7 @@ impl Caller {
         let is_of_call = bound_call(instance.id, &instance.data).is_some();
         let (is_allowed, who) = match action {
             Action::Change { .. } | Action::Resubmit { .. } if is_of_call => {
-                (false, "a new call of the action")
+                return Err(Objection::BoundToCall);
             }
             Action::Document { .. } if is_of_call && self.is_machine() => (false, "a person"),
             Action::Reassign { .. } | Action::Cancel { .. } => (self.is_admin(), "an administrator"),

@@ -140,6 +140,18 @@ pub enum ExecutionFault {
     /// The engine has a fault, or was given up on.
     #[error("the contract engine failed: {0}")]
     Engine(String),
+    /// A block uses execution rules that this build does not have.
+    #[error(
+        "block {height} uses version {version} of the execution rules, but this build supports versions 1 to {}; upgrade \
+         bowline on this node and restart it",
+        bowline_wasm::Schedule::LATEST.version
+    )]
+    UnknownRules {
+        /// The version in its header.
+        version: u32,
+        /// The block's height.
+        height: crate::Height,
+    },
     /// A block that exists has a transaction that can't be in it.
     #[error("transaction {index} can't be in this block: {failure}")]
     Invalid {

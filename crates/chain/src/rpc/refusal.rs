@@ -5,6 +5,7 @@
 
 use axum::http::StatusCode;
 use bowline_http::ApiError;
+use bowline_runtime::Reason;
 use bowline_types::Code;
 use serde::Serialize;
 use serde::ser::{SerializeStruct as _, Serializer};
@@ -57,6 +58,12 @@ impl Refusal {
         details[name] = value.into();
         self.details = Some(Box::new(details));
         self
+    }
+
+    /// Names the reason, for a code that has several.
+    #[must_use]
+    pub(crate) fn because(self, reason: Reason) -> Self {
+        self.with("reason", reason.code())
     }
 
     /// The status of an answer that is nothing but this refusal.
@@ -124,7 +131,12 @@ impl From<Failure> for Refusal {
 
 impl From<Refused> for Refusal {
     fn from(refused: Refused) -> Self {
-        Self::new(refused.code, refused.message)
+        let refusal = Self::new(refused.code, refused.message);
+        match refused.code {
+            // The pool has this code only on a follower.
+            ChainCode::MethodNotFound => refusal.because(Reason::Follower),
+            _ => refusal,
+        }
     }
 }
 
@@ -156,6 +168,7 @@ impl From<ExecutionFault> for Refusal {
             }
             ExecutionFault::Record(_)
             | ExecutionFault::Engine(_)
+            | ExecutionFault::UnknownRules { .. }
             | ExecutionFault::Invalid { .. }
             | ExecutionFault::Threads(_) => {
                 tracing::error!(component = "api", %fault, "The chain failed to serve a request");

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bowline_runtime::Reason;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -129,7 +130,7 @@ pub(super) fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
         Mode::Sequencer => Ok(()),
         Mode::Follower => {
             let problem = "this node follows the chain; send the request to the sequencer";
-            Err(Refusal::new(ChainCode::MethodNotFound, problem))
+            Err(Refusal::new(ChainCode::MethodNotFound, problem).because(Reason::Follower))
         }
     }
 }

@@ -223,6 +223,8 @@ pub(crate) async fn each_refusal_has_its_code_and_a_batch_is_answered_call_by_ca
         assert_eq!(node.call(method, params.clone()).await, Err(code), "{method} {params}");
     }
     let post = |body: &str| answered(node.client.post(&node.rpc).body(body.to_owned()));
+    let faucet = json!({ "id": 1, "method": "accumen.faucet", "params": { "account": RECEIVER } });
+    assert_eq!(post(&faucet.to_string()).await.1["error"]["data"]["reason"], "no_faucet");
     let (status, answer) = post("{").await;
     assert_eq!((status, &answer["error"]["code"]), (400, &json!(-32_700)));
     assert_eq!(node.get(&node.rpc, "/").await.0, 405);

@@ -5,6 +5,7 @@
 
 use bowline_chain::ChainCode;
 use bowline_client::{ApiError, Call, Client, Url};
+use bowline_runtime::Reason;
 use bowline_types::{Secret, parse_foreign};
 use bowline_wire::rpc_client;
 use serde::de::DeserializeOwned;
@@ -40,6 +41,8 @@ pub(crate) struct RpcError {
     /// The number of a [`ChainCode`].
     pub(crate) code: i32,
     pub(crate) message: String,
+    #[serde(default)]
+    data: Value,
 }
 
 impl RpcError {
@@ -169,13 +172,15 @@ impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Api(error) => error.into(),
-            CallError::Refused(RpcError { code, message }) => refused(code, &message),
+            CallError::Refused(RpcError { code, message, data }) => {
+                refused(code, data["reason"].as_str(), &message)
+            }
         }
     }
 }
 
 /// A refusal of the chain, or the failure of a transaction: both have these codes.
-pub(crate) fn refused(number: i32, message: &str) -> Failure {
+pub(crate) fn refused(number: i32, reason: Option<&str>, message: &str) -> Failure {
     let code = ChainCode::of_number(number);
     let name = code.map_or("unknown", ChainCode::name);
     let message = shown(message, MESSAGE_CHARS_MAX);
@@ -186,7 +191,7 @@ pub(crate) fn refused(number: i32, message: &str) -> Failure {
             format!("the chain returned an error ({number} {name}): {message}"),
         )
     };
-    match code.and_then(|code| remedy(code, &message)) {
+    match code.and_then(|code| remedy(code, reason, &message)) {
         Some(step) => failure.next(step),
         None => failure,
     }
@@ -222,12 +227,12 @@ fn exit(code: ChainCode) -> Exit {
     }
 }
 
-fn remedy(code: ChainCode, message: &str) -> Option<String> {
+fn remedy(code: ChainCode, reason: Option<&str>, message: &str) -> Option<String> {
     let step = match code {
-        ChainCode::MethodNotFound if message.contains("no faucet") => {
+        ChainCode::MethodNotFound if Reason::NoFaucet.is_of_response(reason, message) => {
             "send tokens from a funded account with `bowline chain transfer`"
         }
-        ChainCode::MethodNotFound if message.contains("follows") => {
+        ChainCode::MethodNotFound if Reason::Follower.is_of_response(reason, message) => {
             "a follower does not accept transactions: send them to the sequencer"
         }
         ChainCode::Unauthorized | ChainCode::Forbidden => {
@@ -244,12 +249,16 @@ fn remedy(code: ChainCode, message: &str) -> Option<String> {
         ChainCode::Nonce => "send it again: the next nonce is looked up each time",
         ChainCode::Determinism => "`accucli audit-wasm --wasm FILE` reports the instruction and its location",
         ChainCode::Version => "`bowline chain contracts ADDRESS` lists the versions",
-        ChainCode::Authority if message.contains("the scope of") => "see `bowline chain bind --help`",
-        ChainCode::UpgradeNotAllowed | ChainCode::Authority => "use the account that deployed the contract",
-        ChainCode::NotFound if message.contains("not final") => {
+        // A receipt is part of its block, so it cannot gain a reason that distinguishes these two causes.
+        ChainCode::Authority => {
+            "use the account that deployed the contract; for a bridge operation, see `bowline chain bind --help`"
+        }
+        ChainCode::UpgradeNotAllowed => "use the account that deployed the contract",
+        ChainCode::NotFound if reason == Some("not_final") => {
             "`bowline doctor --check chain_finality` lists the followers"
         }
-        ChainCode::NotFound if !message.starts_with("the transaction ") => {
+        // With any other reason, the transaction was dropped, and the message says why.
+        ChainCode::NotFound if reason.is_none() => {
             "check the hash or the height, and that the transaction is in a block"
         }
         _ => return None,
@@ -263,17 +272,30 @@ mod tests {
 
     #[test]
     fn a_refusal_says_what_happened_and_what_helps() {
-        let failure = refused(-33005, "acc://x is \u{1b}[2Jno contract");
+        let failure = refused(-33005, None, "acc://x is \u{1b}[2Jno contract");
         assert_eq!((failure.exit, failure.code.as_deref()), (Exit::No, Some("contract_not_found")));
         assert_eq!(
             failure.cause,
             "the chain returned an error (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
         );
         assert!(failure.next.unwrap().contains("bowline chain contracts"));
-        let next = |message| refused(-32601, message).next.unwrap();
+        let next = |message| refused(-32601, None, message).next.unwrap();
         assert!(next("this node follows the chain: ask the sequencer").contains("to the sequencer"));
         assert!(next("this chain has no faucet: `chain.faucet` is 0").contains("transfer"));
-        let unknown = refused(-1, "x");
+        let unknown = refused(-1, None, "x");
         assert_eq!((unknown.exit, unknown.next), (Exit::No, None));
+    }
+
+    #[test]
+    fn the_advice_follows_the_reason_and_not_the_wording() {
+        let advice = |code: ChainCode, reason: &str| {
+            let error =
+                serde_json::json!({"code": code.number(), "message": "reworded", "data": {"reason": reason}});
+            Failure::from(CallError::Refused(serde_json::from_value(error).unwrap())).next.unwrap_or_default()
+        };
+        assert!(advice(ChainCode::MethodNotFound, "no_faucet").contains("chain transfer"));
+        assert!(advice(ChainCode::MethodNotFound, "follower").contains("to the sequencer"));
+        assert!(advice(ChainCode::NotFound, "not_final").contains("chain_finality"));
+        assert_eq!(advice(ChainCode::NotFound, "evicted"), "");
     }
 }

@@ -270,7 +270,7 @@ pub(crate) fn told(context: &Context, id: TxId, receipt: &ReceiptFacts) -> Outco
             let code = receipt.code.unwrap_or(ChainCode::TransactionFailed.number());
             let cause =
                 format!("the transaction failed ({code}): {}", output::shown(message, MESSAGE_CHARS_MAX));
-            Err(Failure { exit: Exit::No, cause, ..refused(code, message) })
+            Err(Failure { exit: Exit::No, cause, ..refused(code, None, message) })
         }
     }
 }

@@ -89,8 +89,10 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
     }
     #[cfg(feature = "agents")]
     if context.is_local() && bowline_coordinator::standby::is_stopped(context.data()) {
-        let is_unreachable = |checked: &&mut Checked| {
-            checked.finding.status == Status::Fail && checked.finding.cause.starts_with("no response")
+        let is_unreachable = |checked: &&mut Checked| match checked.check {
+            "health" => line.health.is_err(),
+            "ready" => line.ready.is_err(),
+            _ => false,
         };
         for checked in checked.iter_mut().filter(is_unreachable) {
             checked.finding = Finding::fail("this cluster member is stopped", "bowline cluster start");

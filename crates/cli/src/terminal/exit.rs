@@ -49,6 +49,18 @@ pub(crate) struct Failure {
     pub(crate) next: Option<String>,
     /// The server's error code, or the one that it would return for the same cause.
     pub(crate) code: Option<String>,
+    pub(crate) origin: Origin,
+}
+
+/// Where a failure comes from. Commands use it to choose their advice.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// This program.
+    Local,
+    /// The connection to the server failed.
+    Connection,
+    /// The server responded with an error, and possibly a `reason` in its details.
+    Response { reason: Option<String> },
 }
 
 impl From<bowline_files::FileError> for Failure {
@@ -59,7 +71,7 @@ impl From<bowline_files::FileError> for Failure {
 
 impl Failure {
     pub(crate) fn new(exit: Exit, cause: impl Into<String>) -> Self {
-        Self { exit, cause: cause.into(), next: None, code: None }
+        Self { exit, cause: cause.into(), next: None, code: None, origin: Origin::Local }
     }
 
     /// Wrong usage or a bad input file.

@@ -5,7 +5,7 @@
 
 use bowline_client::{ApiError, remedy_of_code};
 
-use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::exit::{Exit, Failure, Origin};
 use crate::terminal::output::shown;
 use crate::terminal::program::{self, BOWLINE, Program};
 
@@ -40,7 +40,19 @@ fn told(error: &ApiError, program: &Program) -> Failure {
         ApiError::Refused { code, .. } if !code.is_empty() => Some(shown(code, TEXT_CHARS_MAX)),
         _ => None,
     };
-    Failure { code, ..Failure::new(exit(error), shown(&error.to_string(), TEXT_CHARS_MAX)).next(next) }
+    let failure = Failure::new(exit(error), shown(&error.to_string(), TEXT_CHARS_MAX)).next(next);
+    Failure { code, origin: origin(error), ..failure }
+}
+
+fn origin(error: &ApiError) -> Origin {
+    match error {
+        ApiError::Unreachable { .. } => Origin::Connection,
+        ApiError::Refused { details, .. } => {
+            let reason = details.as_ref().and_then(|details| details["reason"].as_str());
+            Origin::Response { reason: reason.map(str::to_owned) }
+        }
+        _ => Origin::Local,
+    }
 }
 
 fn exit(error: &ApiError) -> Exit {

@@ -36,9 +36,11 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let policy =
         options.requirements.policy(trusted_keys(&options.sequencer_key, options.successions.as_deref())?);
     let bundle = bundle::verify(&text, &policy.sequencer_keys).map_err(|error| {
-        let remedy = match error.to_string().contains("sequencer key") {
-            true => (ErrorCode::Invalid, ROTATION_HINT),
-            false => (ErrorCode::Unreadable, "get one with `bowline prove ID --out FILE`"),
+        let is_only_untrusted = !policy.sequencer_keys.is_empty() && bundle::verify(&text, &[]).is_ok();
+        let remedy = if is_only_untrusted {
+            (ErrorCode::Invalid, ROTATION_HINT)
+        } else {
+            (ErrorCode::Unreadable, "get one with `bowline prove ID --out FILE`")
         };
         super::rejected(error.into(), &options.file, &[remedy])
     })?;

@@ -107,7 +107,7 @@ pub(crate) fn check(
             });
             output::line(&json.to_string())?;
         }
-        let remedy = error.kind.map(|_| remedy(&error));
+        let remedy = error.kind.map(|_| remedy(&error, policy));
         if !is_stdin(path) {
             error.message += &format!(" (in {})", path.display());
         }
@@ -204,17 +204,14 @@ fn unproven(report: &ExportReport) -> String {
     }
 }
 
-fn remedy(error: &Error) -> &'static str {
+fn remedy(error: &Error, policy: &Policy) -> &'static str {
     match error.kind.unwrap_or_default() {
         "truncated" => "the file is incomplete; copy or export it again",
         "bad_header" => {
             "use the file as `bowline export` wrote it, with one JSON value per line; a reformatted copy cannot be verified"
         }
-        "bad_line" if error.message.contains("UTF-8") => {
-            "the file was saved in another encoding; use the original, or convert it back to UTF-8"
-        }
         "bad_line" => {
-            "an editor may have wrapped or reformatted this line; use the file as `bowline export` wrote it"
+            "an editor may have wrapped or reformatted this line, or saved it in another encoding than UTF-8; use the file as `bowline export` wrote it"
         }
         "content_hash" => {
             "every signature is valid, but the file was reformatted or an unsigned member changed; use the file as `bowline export` wrote it"
@@ -223,8 +220,8 @@ fn remedy(error: &Error) -> &'static str {
         "bad_key" => {
             "compare the key with the one that the sequencer or the agent publishes, over another channel"
         }
-        "bad_event" if error.message.contains("not one of the pinned keys") => {
-            "if the sequencer's key was rotated, obtain that key over a trusted channel and add it with --sequencer-key"
+        "bad_event" if !policy.sequencer_keys.is_empty() => {
+            "if the sequencer's key was rotated, obtain that key over a trusted channel and add it with --sequencer-key; otherwise verify a fresh copy from the source, and do not trust the source if that fails too"
         }
         _ => {
             "verify a fresh copy from the source, because saving with another character set also alters content; if that fails too, the source is not to be trusted"

@@ -162,6 +162,7 @@ pub(crate) async fn a_follower_takes_over_also_from_a_slow_sequencer(site: Arc<T
     assert_root(&second.api(), &head(&first.api()).await).await;
     let refused = wallet.at(&second).submit(&wallet.sign(2, increment())).await.unwrap_err();
     assert_eq!(refused["code"], -32_601, "{refused}");
+    assert_eq!(refused["data"]["reason"], "follower", "{refused}");
 
     let promotion = Person::with_key(&site, &second, ADMIN_KEY).asks("chain promote").await;
     assert_eq!((&promotion["has_yielded"], &promotion["epoch"]), (&json!(true), &json!(2)), "{promotion}");

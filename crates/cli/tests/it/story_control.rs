@@ -291,7 +291,8 @@ pub(crate) async fn cancelling_ends_approvals_and_blocks_actions_and_tools(site:
     org.run(&format!("stories cancel {order} --reason duplicate")).await.must(0);
     org.post("/api/v1/agents/clerk/resume", json!({})).await;
     let late = org.append("order", json!({}), Some(&order)).await;
-    until(async || org.story(&late).await.to_string().contains("its story was cancelled")).await;
+    until(async || org.story(&late).await.to_string().contains("STORY_CANCELLED: its story was cancelled"))
+        .await;
     until(async || steps(&org.story(&order).await, "approval.cancelled").len() == 2).await;
     let story = org.settled(&order).await;
     assert_eq!(

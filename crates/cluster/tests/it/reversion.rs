@@ -5,7 +5,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use bowline_cluster::{LOST_WRITES, Standing};
+use bowline_cluster::Standing;
+use bowline_runtime::LOST_WRITES_MARKER;
 
 use crate::rig::{Rig, until};
 use crate::toy::Data;
@@ -60,7 +61,7 @@ async fn a_member_keeps_the_writes_that_a_reverted_majority_has_lost() {
     rig.start(0).await.unwrap();
     until("the majority to report the loss", || {
         let report = rig[2].view().members.swap_remove(0).report;
-        report.and_then(|report| report.damage).is_some_and(|damage| damage.starts_with(LOST_WRITES))
+        report.and_then(|report| report.damage).is_some_and(|damage| damage.starts_with(LOST_WRITES_MARKER))
     })
     .await;
     rig.stop(0).await;

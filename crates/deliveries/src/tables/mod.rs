@@ -36,7 +36,6 @@ pub use self::enqueue::{
 };
 pub(crate) use self::facts::DESTINATION;
 pub use self::facts::{ActionFacts, DestinationFacts, OpenBreaker, QueueFacts};
-pub(crate) use self::queueing::EVENT_RETRACTED;
 pub use self::records::{
     ActionRecord, AttemptRecord, AttemptStatus, BreakerKey, BreakerRecord, BreakerReport, BreakerSettings,
     BreakerState, Claim, ClaimedJob, JobEnd, JobFilter, JobRecord, JobReport, JobState, NewJob, PRIORITY_MAX,

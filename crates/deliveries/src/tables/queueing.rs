@@ -27,9 +27,6 @@ pub(crate) const COUNTED_MAX: i64 = 100_000;
 /// Why a job waits again whose worker is gone.
 pub(crate) const LEASE_RAN_OUT: &str = "the worker's lease ran out";
 
-/// Why a job is cancelled whose event the chain took back; only such a one may wait again.
-pub(crate) const EVENT_RETRACTED: &str = "the chain took its event back";
-
 /// Why a job was given up whose organization has too many waiting ones.
 pub(crate) fn tenant_queue_full(waiting_max: u64) -> String {
     format!("TENANT_QUEUE_FULL: the organization has more than {waiting_max} waiting jobs")

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bowline_causation::calls::{CallProblem, CallState};
 use bowline_causation::{ActionError, ActionRequest};
+use bowline_runtime::Reason;
 use bowline_types::EventId;
 
 use super::attempt::BUSY_PAUSE;
@@ -17,7 +18,7 @@ use crate::dispatch::{AttemptEnd, Dispatch, Dispatcher, Effect, Permit, Response
 use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
 use crate::service::DeliveryContext;
 use crate::tables::{ClaimedJob, JobEnd};
-use crate::uncertainty::{CALL_FAILED, rules_out_effect};
+use crate::uncertainty::rules_out_effect;
 
 /// Tries to record an attempt's end, one per second, so that a failover does not lose the response.
 const RECORDINGS_MAX: usize = 60;
@@ -133,7 +134,9 @@ fn job_outcome(outcome: Outcome, state: CallState) -> Outcome {
         Outcome::Failed(failure) => Outcome::Failed(Failure {
             message: match state {
                 CallState::Waiting => failure.message,
-                CallState::Failed => CALL_FAILED.to_owned(),
+                CallState::Failed => {
+                    Reason::NoEffect.with_message("the call failed; see `bowline calls show`")
+                }
                 _ => "see `bowline calls show`".to_owned(),
             },
             fault: if state.is_open() { failure.fault } else { Fault::Event },

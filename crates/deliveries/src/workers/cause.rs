@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use bowline_causation::{ActionKind, names};
+use bowline_runtime::RETRACTED_JOB_MARKER;
 use bowline_store::StoreError;
 use bowline_types::{EventId, public_tenant};
 use serde::Deserialize;
 
 use super::conclusion::{Conclusion, ReturnReason, cancel, give_back};
 use crate::service::DeliveryContext;
-use crate::tables::{ClaimedJob, EVENT_RETRACTED};
+use crate::tables::ClaimedJob;
 
 const FINALITY_PAUSE: Duration = Duration::from_millis(500);
 const EVM_FINALITY_PAUSE: Duration = Duration::from_secs(10);
@@ -68,7 +69,7 @@ pub(super) async fn obstacle(
         && journal.is_retracted(&cause).await?
         && !journal.has_signed(job.tenant_id, EventId::new(job.job_id)).await?
     {
-        return Ok(Some(cancel(job, EVENT_RETRACTED.to_owned())));
+        return Ok(Some(cancel(job, RETRACTED_JOB_MARKER.to_owned())));
     }
     Ok(None)
 }

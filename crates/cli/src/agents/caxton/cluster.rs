@@ -26,7 +26,7 @@ use super::form::Form;
 use crate::agents::api::{get, post};
 use crate::agents::node::agreed_at_terminal;
 use crate::agents::units::ABSENT;
-use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::exit::{Exit, Failure, Origin, Outcome};
 use crate::terminal::output;
 use crate::terminal::response::{self, Verbatim};
 
@@ -113,7 +113,7 @@ pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
             Exit::Unreachable if is_stopped && !is_start => {
                 failure.next("this node is stopped; run `cluster start`")
             }
-            Exit::Unreachable if failure.code.is_none() && failure.cause.starts_with("cannot reach") => {
+            Exit::Unreachable if failure.origin == Origin::Connection => {
                 failure.next("start this node, or run the command on another member")
             }
             _ => failure,

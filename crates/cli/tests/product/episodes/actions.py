@@ -99,6 +99,8 @@ def episode_only_approved_arguments_are_sent(org):
     ]:
         response = org.request(method, path, body, headers)
         check(response[0] == 403, f"{method} {path}: {response}")
+    error = org.request("POST", f"{request}/update-data", {"data": {"amount": 9}})[1]["error"]
+    check(error["details"].get("reason") == "bound_to_call", f"the rejection has no reason: {error}")
     yield
     sent(receiver, 100)
     decide(org, large["approval_id"], APPROVE, person)
@@ -180,6 +182,9 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
         org.api("GET", f"{REQUESTS}/{outdated['approval_id']}")["data"]["status"] == "CANCELLED", "the request is open"
     )
     check(ends(org, call(org, 9), "failed")["error"]["code"] == "TEMPLATE_FAILED", "a missing argument was sent")
+    (job,) = until("the failed call's job", lambda: org.deliveries("dead"))
+    check(job["last_error"].startswith("TEMPLATE_FAILED: NO_EFFECT: "), f"the job lacks its codes: {job}")
+    check(not job["may_have_executed"], f"an unsent call may have executed: {job}")
     (story,) = org.api("GET", "stories?status=needs_attention")["data"]
     check("calls cancel" in story["problems"][0]["fix"], f"the fix cannot work: {story}")
     sent(receiver, 0)

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use bowline_runtime::RETRACTED_JOB_MARKER;
 use bowline_store::tables::postgres::signed;
 use bowline_types::{TenantId, Timestamp};
 use sqlx::PgConnection;
@@ -13,7 +14,7 @@ use uuid::Uuid;
 use crate::JobOwner;
 use crate::tables::NewJob;
 use crate::tables::lanes::Lanes;
-use crate::tables::queueing::{EVENT_RETRACTED, Insertion};
+use crate::tables::queueing::Insertion;
 
 /// Jobs that one statement inserts: what one of them takes of memory on both sides.
 const INSERTED_AT_ONCE_MAX: usize = 1_000;
@@ -56,7 +57,7 @@ pub(crate) async fn cancel_retracted(
     )
     .bind(gone)
     .bind(now.to_chrono())
-    .bind(EVENT_RETRACTED)
+    .bind(RETRACTED_JOB_MARKER)
     .execute(connection)
     .await
     .map(drop)
@@ -75,7 +76,7 @@ pub(crate) async fn take_back_sent(
     )
     .bind(jobs)
     .bind(now.to_chrono())
-    .bind(EVENT_RETRACTED)
+    .bind(RETRACTED_JOB_MARKER)
     .fetch_all(connection)
     .await
 }
@@ -134,7 +135,7 @@ async fn present(connection: &mut PgConnection, jobs: &[NewJob]) -> sqlx::Result
          AND (state <> 'cancelled' OR last_error IS DISTINCT FROM $2)",
     )
     .bind(jobs.iter().map(|job| job.job_id).collect::<Vec<_>>())
-    .bind(EVENT_RETRACTED)
+    .bind(RETRACTED_JOB_MARKER)
     .fetch_all(connection)
     .await?;
     Ok(found.into_iter().collect())
@@ -181,7 +182,7 @@ async fn insert_chunk(
     .bind(jobs.iter().map(|(job, _)| &*job.event).collect::<Vec<_>>())
     .bind(jobs.iter().map(|(_, tag)| *tag).collect::<Vec<_>>())
     .bind(insertion.now.to_chrono())
-    .bind(EVENT_RETRACTED)
+    .bind(RETRACTED_JOB_MARKER)
     .bind(column(jobs, |j| j.owner.kind.to_string()))
     .bind(insertion.is_handed)
     .execute(connection)

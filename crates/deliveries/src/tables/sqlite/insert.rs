@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 
+use bowline_runtime::RETRACTED_JOB_MARKER;
 use bowline_store::tables::sqlite::{Failure, signed};
 use bowline_types::{TenantId, Timestamp};
 use rusqlite::{Connection, OptionalExtension};
@@ -12,7 +13,7 @@ use uuid::Uuid;
 use crate::JobOwner;
 use crate::tables::NewJob;
 use crate::tables::lanes::{Lanes, QueueSlot};
-use crate::tables::queueing::{EVENT_RETRACTED, Insertion};
+use crate::tables::queueing::Insertion;
 
 /// Cancels the waiting jobs of occurrences that the chain has taken back.
 pub(crate) fn cancel_retracted(
@@ -29,14 +30,14 @@ pub(crate) fn cancel_retracted(
     )?;
     let tenant = of.as_ref().map(TenantId::as_bytes);
     for occurrence in occurrences {
-        cancel.execute((occurrence.as_bytes(), now.micros(), EVENT_RETRACTED, tenant))?;
+        cancel.execute((occurrence.as_bytes(), now.micros(), RETRACTED_JOB_MARKER, tenant))?;
     }
     let mut cancel = connection.prepare_cached(
         "UPDATE action_jobs SET state = 'cancelled', ended_at = ?2, last_error = ?3
          WHERE occurrence = ?1 AND state = 'parked' AND (?4 IS NULL OR tenant_id = ?4)",
     )?;
     for occurrence in occurrences {
-        cancel.execute((occurrence.as_bytes(), now.micros(), EVENT_RETRACTED, tenant))?;
+        cancel.execute((occurrence.as_bytes(), now.micros(), RETRACTED_JOB_MARKER, tenant))?;
     }
     Ok(())
 }
@@ -54,7 +55,7 @@ pub(crate) fn take_back_sent(
     )?;
     let mut taken = Vec::new();
     for job_id in jobs {
-        if take.execute((job_id.as_bytes(), now.micros(), EVENT_RETRACTED))? > 0 {
+        if take.execute((job_id.as_bytes(), now.micros(), RETRACTED_JOB_MARKER))? > 0 {
             taken.push(*job_id);
         }
     }
@@ -115,7 +116,7 @@ pub(crate) fn insert<'j>(
             &*job.event,
             slot.tag,
             insertion.now.micros(),
-            EVENT_RETRACTED,
+            RETRACTED_JOB_MARKER,
             job.owner.kind.as_str(),
             insertion.is_handed,
         ])?;

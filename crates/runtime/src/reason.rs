@@ -1,0 +1,135 @@
+//! Codes for the reasons that logic must recognize in a stored or transmitted error, so that its wording is free to change.
+//!
+//! Released versions wrote only English sentences for them. `RELEASED_WORDING` is the one place that knows those sentences.
+//! It is frozen, because their rows stay in databases and their nodes stay on the network.
+
+/// The separator between the codes and the message of a stored error, as in `ACTION_REJECTED: STORY_CANCELLED: …`.
+const SEPARATOR: &str = ": ";
+
+/// What versions up to 0.4.0 wrote in place of each code. Never edit or remove a row.
+const RELEASED_WORDING: [(Reason, &str); 6] = [
+    (Reason::NoEffect, "the call had no effect; see `bowline calls show`"),
+    (Reason::StoryCancelled, "its story was cancelled"),
+    (Reason::NoFaucet, "this chain has no faucet"),
+    (Reason::Follower, "this node follows the chain"),
+    (Reason::BoundToCall, "only a new call of the action may do this"),
+    (Reason::LostWrites, LOST_WRITES_MARKER),
+];
+
+/// The `last_error` of a job that a reorg has cancelled, and that waits again if its log returns.
+///
+/// Released nodes compare the whole value, and would lose a delivery that had another. So it is still written, as its own code.
+pub const RETRACTED_JOB_MARKER: &str = "the chain took its event back";
+
+/// The start of a damage report with [`Reason::LostWrites`].
+///
+/// Without it, released members would advise a rebuild, which discards those writes. So it is still written, before the code.
+pub const LOST_WRITES_MARKER: &str = "the majority has lost acknowledged writes";
+
+/// A reason that changes what its reader does or advises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// A call has failed, and none of its attempts took effect.
+    NoEffect,
+    /// An action was rejected because an operator cancelled its story.
+    StoryCancelled,
+    /// The chain has no faucet.
+    NoFaucet,
+    /// The node follows the chain, and accepts no transactions.
+    Follower,
+    /// An approval request belongs to a call, so it cannot be edited or resubmitted.
+    BoundToCall,
+    /// A cluster member may have the only copy of acknowledged writes.
+    LostWrites,
+}
+
+impl Reason {
+    /// The stable code. It is upper case in stored errors, and lower case as the `reason` of a response.
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::NoEffect => "NO_EFFECT",
+            Self::StoryCancelled => "STORY_CANCELLED",
+            Self::LostWrites => "LOST_WRITES",
+            Self::NoFaucet => "no_faucet",
+            Self::Follower => "follower",
+            Self::BoundToCall => "bound_to_call",
+        }
+    }
+
+    /// `CODE: message`, for an error that is stored or transmitted as text.
+    pub fn with_message(self, message: &str) -> String {
+        format!("{}{SEPARATOR}{message}", self.code())
+    }
+
+    /// Whether the text starts with this reason. What follows may come from a third party, and is ignored.
+    pub fn starts(self, text: &str) -> bool {
+        let has_code = text.strip_prefix(self.code()).is_some_and(|rest| rest.starts_with(SEPARATOR));
+        has_code || self.released_wording().any(|wording| text.starts_with(wording))
+    }
+
+    /// Whether the text has this reason, possibly after prefixes that its writers added.
+    pub fn is_in(self, text: &str) -> bool {
+        let mut after_prefixes = text.match_indices(SEPARATOR).map(|(at, _)| &text[at + SEPARATOR.len()..]);
+        self.starts(text) || after_prefixes.any(|rest| self.starts(rest))
+    }
+
+    /// Whether an error response has this reason. Its message counts only if it names no reason, as in released versions.
+    pub fn is_of_response(self, reason: Option<&str>, message: &str) -> bool {
+        match reason {
+            Some(reason) => reason == self.code(),
+            None => self.is_in(message),
+        }
+    }
+
+    fn released_wording(self) -> impl Iterator<Item = &'static str> {
+        RELEASED_WORDING.into_iter().filter(move |(reason, _)| *reason == self).map(|(_, wording)| wording)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Complete texts from release 45a44443.
+    const RELEASED_TEXTS: [(Reason, &str); 8] = [
+        (Reason::NoEffect, "SPENDING_LIMIT: the call had no effect; see `bowline calls show`"),
+        (Reason::StoryCancelled, "its story was cancelled"),
+        (Reason::StoryCancelled, "send_to_agent: ACTION_REJECTED: its story was cancelled"),
+        (Reason::NoFaucet, "this chain has no faucet: `chain.faucet` is 0"),
+        (Reason::Follower, "this node follows the chain: send transactions to the sequencer"),
+        (Reason::Follower, "this node follows the chain; send the request to the sequencer"),
+        (Reason::BoundToCall, "the server returned 403 FORBIDDEN: only a new call of the action may do this"),
+        (Reason::LostWrites, "the majority has lost acknowledged writes up to log index 7, because"),
+    ];
+
+    #[test]
+    fn a_released_text_has_exactly_its_reason() {
+        for (expected, text) in RELEASED_TEXTS {
+            for (reason, _) in RELEASED_WORDING {
+                assert_eq!(reason.is_in(text), reason == expected, "{reason:?} in {text}");
+            }
+        }
+        assert_eq!(RETRACTED_JOB_MARKER, "the chain took its event back");
+    }
+
+    #[test]
+    fn a_code_is_recognized_with_any_message() {
+        for (written, _) in RELEASED_WORDING {
+            let text = written.with_message("größere Änderung");
+            for (reason, _) in RELEASED_WORDING {
+                assert_eq!(reason.starts(&text), reason == written);
+                assert_eq!(reason.is_in(&format!("JOB: {text}")), reason == written);
+                assert!(!reason.starts(&format!("JOB: {text}")));
+            }
+        }
+        assert!(!Reason::NoEffect.starts("NO_EFFECTS: another code"));
+    }
+
+    #[test]
+    fn the_reason_of_a_response_overrides_its_message() {
+        let message = "this chain has no faucet";
+        assert!(Reason::NoFaucet.is_of_response(None, message));
+        assert!(!Reason::NoFaucet.is_of_response(Some("follower"), message));
+        assert!(Reason::Follower.is_of_response(Some("follower"), message));
+    }
+}

@@ -1,0 +1,69 @@
+//! The rule that logic does not depend on the wording of a message.
+//!
+//! It reads text, so it finds a search for several words in a value that is named like a message. A comparison with a constant
+//! is left to the review.
+
+use super::json::UNSHIPPED;
+use super::sources::{is_test_file, test_module_lines};
+use super::tree::SourceFile;
+use super::{Finding, Repo};
+
+const MESSAGE_NAMES: [&str; 6] = ["advice", "cause", "error", "message", "problem", "reason"];
+const SEARCHES: [&str; 3] = [".contains(\"", ".starts_with(\"", ".ends_with(\""];
+
+/// Files that read a third party's errors, which have no code.
+const THIRD_PARTY_ERRORS: [&str; 1] = [
+    // `object_store` reports an unexpected status only as text.
+    "crates/node/src/backup/bucket.rs",
+];
+
+pub(super) fn comparisons(repo: &Repo) -> Vec<Finding> {
+    repo.tree.ending_with(".rs").flat_map(check).collect()
+}
+
+fn check(file: &SourceFile) -> Vec<Finding> {
+    let path = file.path.as_str();
+    let is_exempt = is_test_file(path)
+        || THIRD_PARTY_ERRORS.contains(&path)
+        || UNSHIPPED.iter().any(|folder| path.starts_with(folder));
+    if is_exempt || !path.starts_with("crates/") {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    for (index, (line, in_tests)) in file.text.lines().zip(test_module_lines(&file.text)).enumerate() {
+        if !in_tests && SEARCHES.iter().any(|search| searches_for_words(line, search)) {
+            let fix = "compare a variant, an error code or a `bowline_runtime::Reason`";
+            findings.push(Finding::new(path, index + 1, "this depends on the wording of a message", fix));
+        }
+    }
+    findings
+}
+
+fn searches_for_words(line: &str, search: &str) -> bool {
+    line.match_indices(search).any(|(at, _)| {
+        let subject = line[..at].trim_end_matches(".to_string()");
+        let literal = line[at + search.len()..].split('"').next().unwrap_or_default();
+        literal.contains(' ') && MESSAGE_NAMES.iter().any(|name| subject.ends_with(name))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_for_words_in_a_message_is_found() {
+        let text = r#"message.contains("no faucet")
+failure.cause.starts_with("cannot reach")
+error.to_string().contains("sequencer key")
+failure.cause.contains("X-Organization-ID")
+request.starts_with("GET /status ")
+"#;
+        let lines = |path: &str| -> Vec<usize> {
+            let file = SourceFile { path: path.to_owned(), text: text.to_owned() };
+            check(&file).into_iter().map(|finding| finding.line).collect()
+        };
+        assert_eq!(lines("crates/cli/src/chain/rpc.rs"), [1, 2, 3]);
+        assert!(lines("crates/cli/tests/it/chain.rs").is_empty());
+    }
+}
