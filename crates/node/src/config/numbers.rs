@@ -9,9 +9,10 @@ use super::Config;
 use super::environment::ENVIRONMENT;
 
 /// Settings, or beginnings of their paths, for which 0 means something.
-const MAY_BE_ZERO: [&str; 38] = [
+const MAY_BE_ZERO: [&str; 41] = [
     // Only on request.
     "archive.interval_secs",
+    "checkpoints.commit_secs",
     "erasure.compact_mib_max",
     // No agent leaves the memory.
     "agents.idle_secs",
@@ -49,6 +50,9 @@ const MAY_BE_ZERO: [&str; 38] = [
     "casper.rpc_calls_per_sec",
     "store.lock_ms_max",
     "store.statement_ms_max",
+    "triggers.endpoint_failing_days_max",
+    // Organizations cannot spend.
+    "chain.accounts.daily_spend_max",
     // No anchors, no credits kept, no snapshots, and transactions for nothing.
     "chain.bridge.anchor_every_blocks",
     "chain.bridge.credits.min_buffer",
@@ -121,6 +125,21 @@ mod tests {
         // Values that do not fit their type are refused before.
         serde_json::from_value(tree)
             .map_or_else(|error| vec![error.to_string()], |config: Config| config.problems())
+    }
+
+    #[test]
+    fn a_zero_that_the_reference_explains_is_accepted() {
+        let reference = include_str!("../../../../docs/reference/generated/settings.md");
+        let mut explained_count = 0;
+        for (pointer, _) in numbers() {
+            let path = pointer.trim_start_matches('/').replace('/', ".");
+            let row = reference.lines().find(|row| row.starts_with(&format!("| `{path}` |")));
+            if row.is_some_and(|row| row.contains("; 0 ") || row.contains(". 0 ")) {
+                assert_eq!(with(&pointer, 0), Vec::<String>::new(), "{path}");
+                explained_count += 1;
+            }
+        }
+        assert!(explained_count > 10, "the search no longer finds the rows");
     }
 
     #[test]
