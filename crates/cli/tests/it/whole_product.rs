@@ -1,51 +1,112 @@
 //! Runs the whole-product test of `tests/product` on each topology, and with each planted defect.
 //!
-//! CI runs one short seed, with some of the episodes on each topology. `cargo xtask soak stories` runs all of them with more faults.
+//! CI runs every episode on its cheapest topology, and some again on a cluster, with one fault per run.
+//! `cargo xtask soak stories` runs every episode on every topology, with more seeds and faults.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::Deserialize;
 use tokio::process::Command;
 
 use crate::redis::Redis;
 use crate::site::{TestSite, from_xtask, soak_binary, soak_secs};
 
 mod external {
-    tests! { Sqlite: whole_product { one_node_keeps_the_guarantees, a_sqlite_cluster_keeps_the_guarantees, planted_defects_are_found, } }
+    tests! { Sqlite:
+        whole_product {
+            one_node_keeps_the_guarantees,
+            one_node_passes_the_second_share,
+            one_node_passes_the_third_share,
+            a_sqlite_cluster_keeps_the_guarantees,
+            planted_defects_are_found,
+            ci_runs_every_episode,
+        }
+    }
 }
 
 mod postgres {
     tests! { Postgres: whole_product { a_cluster_keeps_the_guarantees, a_cluster_is_witnessed, } }
 }
 
-async fn one_node_keeps_the_guarantees(_: Arc<TestSite>) {
-    assert_passes(
-        "--topology sqlite",
-        "--only triggers.a_ uncertain vanishes nodes_key waits_during changed_log approving_again rewinds actions. people. control. retention.",
-    )
-    .await;
+/// One run of `run.py` in CI.
+#[derive(Clone, Copy)]
+struct Run {
+    topology: &'static str,
+    /// The options that select its episodes.
+    selection: &'static str,
 }
 
-async fn a_sqlite_cluster_keeps_the_guarantees(_: Arc<TestSite>) {
-    assert_passes("--topology sqlite-cluster", "--only starts_after_a_removal tool_call_keeps").await;
+// Most episodes apply to one SQLite node. They are divided, so that each share ends well within a test's deadline.
+const FIRST_SHARE: Run = Run { topology: "sqlite", selection: "--ci --shares 3 --seed 1" };
+const SECOND_SHARE: Run = Run { topology: "sqlite", selection: "--ci --shares 3 --seed 2" };
+const THIRD_SHARE: Run = Run { topology: "sqlite", selection: "--ci --shares 3 --seed 3" };
+const SQLITE_CLUSTER: Run =
+    Run { topology: "sqlite-cluster", selection: "--ci --only starts_after_a_removal tool_call_keeps" };
+const POSTGRES_CLUSTER: Run = Run {
+    topology: "postgres-cluster",
+    selection: "--ci --only failed_call purchases disabled_endpoint an_edit_runs only_approved doubtful edits_and \
+                bypassed passkey imported control.",
+};
+const WITNESSED_CLUSTER: Run = Run { topology: "postgres-cluster", selection: "--only witnesses." };
+const RUNS: [Run; 6] =
+    [FIRST_SHARE, SECOND_SHARE, THIRD_SHARE, SQLITE_CLUSTER, POSTGRES_CLUSTER, WITNESSED_CLUSTER];
+
+/// Each defect, the episode that finds it, and part of the violation.
+const DEFECTS: [(&str, &str, &str); 5] = [
+    ("edited-call", "only_approved", "was permitted"),
+    ("fresh-key", "a_retry_keeps_its_key", "could not deduplicate"),
+    ("no-stop-check", "starts_after_a_stop", "calls started after"),
+    ("edited-arguments", "purchases", "was approved"),
+    ("no-timer-cause", "a_timer_keeps_its_story", "started a new story"),
+];
+
+/// What `run.py --list` prints.
+#[derive(Deserialize)]
+struct Listing {
+    selected: BTreeSet<String>,
+    all: BTreeSet<String>,
+    /// The reason for each episode that CI does not run.
+    excluded: BTreeMap<String, String>,
+}
+
+async fn one_node_keeps_the_guarantees(site: Arc<TestSite>) {
+    assert_passes(&site, FIRST_SHARE).await;
+}
+
+async fn one_node_passes_the_second_share(site: Arc<TestSite>) {
+    assert_passes(&site, SECOND_SHARE).await;
+}
+
+async fn one_node_passes_the_third_share(site: Arc<TestSite>) {
+    assert_passes(&site, THIRD_SHARE).await;
+}
+
+async fn a_sqlite_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
+    assert_passes(&site, SQLITE_CLUSTER).await;
 }
 
 async fn a_cluster_keeps_the_guarantees(site: Arc<TestSite>) {
-    let redis = Redis::start(&site.path("")).await;
-    let topology = format!("--topology postgres-cluster --redis-url {}", redis.url());
-    assert_passes(
-        &topology,
-        "--only failed_call purchases disabled_endpoint an_edit_runs asynchronous_failover resent_event repeated_key loses_an_attempt only_approved doubtful edits_and bypassed passkey imported control.",
-    )
-    .await;
+    assert_passes(&site, POSTGRES_CLUSTER).await;
 }
 
 async fn a_cluster_is_witnessed(site: Arc<TestSite>) {
-    let redis = Redis::start(&site.path("")).await;
-    let options =
-        format!("--topology postgres-cluster --redis-url {} --faults 1 --only witnesses.", redis.url());
-    let (has_passed, output) = run(&site.path("run"), &options).await;
-    assert!(has_passed, "{output}");
+    assert_passes(&site, WITNESSED_CLUSTER).await;
+}
+
+async fn ci_runs_every_episode(site: Arc<TestSite>) {
+    let Listing { all: mut unaccounted, excluded, .. } = list(&site, "").await;
+    for (episode, reason) in excluded {
+        assert!(!reason.trim().is_empty(), "{episode} is excluded without a reason");
+        unaccounted.remove(&episode);
+    }
+    assert!(unaccounted.contains("payments.orders_are_paid_once"), "{unaccounted:?}");
+    for Run { topology, selection } in RUNS {
+        let selected = list(&site, &format!("--topology {topology} {selection}")).await.selected;
+        unaccounted.retain(|episode| !selected.contains(episode));
+    }
+    assert!(unaccounted.is_empty(), "CI does not run {unaccounted:?}");
 }
 
 async fn planted_defects_are_found(site: Arc<TestSite>) {
@@ -57,23 +118,30 @@ async fn planted_defects_are_found(site: Arc<TestSite>) {
     }
 }
 
-/// Each defect, the episode that finds it, and part of the violation.
-const DEFECTS: [(&str, &str, &str); 5] = [
-    ("edited-call", "only_approved", "was permitted"),
-    ("fresh-key", "a_retry_keeps_its_key", "could not deduplicate"),
-    ("no-stop-check", "starts_after_a_stop", "calls started after"),
-    ("edited-arguments", "purchases", "was approved"),
-    ("no-timer-cause", "a_timer_keeps_its_story", "started a new story"),
-];
-
-async fn assert_passes(topology: &str, selection_in_ci: &str) {
-    let schedule = match soak_secs() {
-        Some(_) => format!("--seed {}", std::env::var("BOWLINE_SOAK_SEED").unwrap()),
-        None => format!("--faults 1 {selection_in_ci}"),
+/// The soak replaces the run's selection with all episodes of its topology.
+async fn assert_passes(site: &TestSite, Run { topology, selection }: Run) {
+    let mut options = match soak_secs() {
+        Some(_) => format!("--topology {topology} --seed {}", std::env::var("BOWLINE_SOAK_SEED").unwrap()),
+        None => format!("--topology {topology} --faults 1 {selection}"),
     };
+    let redis = match site.database_url() {
+        Some(_) => Some(Redis::start(&site.path("")).await),
+        None => None,
+    };
+    if let Some(redis) = &redis {
+        options += &format!(" --redis-url {}", redis.url());
+    }
     let folder = tempfile::tempdir().unwrap();
-    let (has_passed, output) = run(&folder.path().join("run"), &format!("{topology} {schedule}")).await;
-    assert!(has_passed, "{output}\n{schedule}: the history and logs are in {}", folder.keep().display());
+    let (has_passed, output) = run(&folder.path().join("run"), &options).await;
+    assert!(has_passed, "{output}\n{options}: the history and logs are in {}", folder.keep().display());
+    for episode in list(site, &options).await.selected {
+        assert!(output.contains(&format!("passed: {episode}\n")), "{episode} did not run: {output}");
+    }
+}
+
+async fn list(site: &TestSite, options: &str) -> Listing {
+    let (_, output) = run(&site.path("unused"), &format!("--list {options}")).await;
+    serde_json::from_str(&output).unwrap_or_else(|error| panic!("{error}: {output}"))
 }
 
 async fn run(folder: &Path, options: &str) -> (bool, String) {

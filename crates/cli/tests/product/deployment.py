@@ -17,7 +17,8 @@ from network import Network, reserve_port
 ROOT = Path(__file__).resolve().parents[4]
 ADMIN_KEY = "test-only-whole-product-admin-key"
 SECRETS_KEY = "07" * 32
-TOPOLOGIES = ("sqlite", "postgres-cluster", "sqlite-cluster")
+#: Cheapest first.
+TOPOLOGIES = ("sqlite", "sqlite-cluster", "postgres-cluster")
 WAIT_SECS = 90
 
 

@@ -4,6 +4,8 @@ An episode is a generator in `episodes/` whose name starts with `episode_`. It g
 `yield`, other episodes continue and a node may be killed, restarted, paused or partitioned. One that stops or restores
 the whole deployment is named `episode_alone_…`. The attribute `topologies` limits where an episode applies.
 
+CI runs every episode on the cheapest of its topologies. To exclude one, set its attribute `not_in_ci` to the reason.
+
 On PostgreSQL, requests go through a round-robin balancer, and the primary is killed at least once. The servers' programs
 are in `BOWLINE_TEST_PG_BINDIR`, and run as `BOWLINE_TEST_PG_USER`.
 
@@ -13,6 +15,7 @@ This program shares no code with the product.
 
 import argparse
 import importlib
+import json
 import random
 import sys
 import traceback
@@ -26,16 +29,48 @@ from promotion import promote
 FAULT_CHANCE = 0.15
 
 
-def find_episodes(options):
+def all_episodes():
     episodes = {}
     for file in sorted((Path(__file__).parent / "episodes").glob("*.py")):
         for name, episode in vars(importlib.import_module(f"episodes.{file.stem}")).items():
-            if name.startswith("episode_") and options.topology in getattr(episode, "topologies", TOPOLOGIES):
+            if name.startswith("episode_"):
                 episodes[f"{file.stem}.{name.removeprefix('episode_')}"] = episode
-    names = [name for name in episodes if any(part in name for part in options.only)]
+    return episodes
+
+
+def topologies_of(episode):
+    """The topologies on which an episode applies, cheapest first."""
+    named = getattr(episode, "topologies", TOPOLOGIES)
+    check(named and set(named) <= set(TOPOLOGIES), f"{episode.__name__} has the unknown topologies {named}")
+    return [topology for topology in TOPOLOGIES if topology in named]
+
+
+def is_due_in_ci(episode, topology):
+    return topologies_of(episode)[0] == topology and not getattr(episode, "not_in_ci", "")
+
+
+def select_episodes(options):
+    episodes = {name: episode for name, episode in all_episodes().items() if options.topology in topologies_of(episode)}
+    for part in options.only:
+        check(any(part in name for name in episodes), f"no episode on {options.topology} is named like {part}")
+
+    def is_selected(name):
+        if not options.ci and not options.only:
+            return True
+        is_named = any(part in name for part in options.only)
+        return is_named or (options.ci and is_due_in_ci(episodes[name], options.topology))
+
+    names = list(filter(is_selected, episodes))
     deal, share = divmod(options.seed - 1, options.shares)
     random.Random(deal).shuffle(names)
     return {name: episodes[name] for name in names[share :: options.shares]}
+
+
+def describe_episodes(options):
+    """Prints a JSON object with the selected episodes, all episodes, and the reasons for those that CI excludes."""
+    episodes = all_episodes()
+    excluded = {name: episode.not_in_ci for name, episode in episodes.items() if hasattr(episode, "not_in_ci")}
+    print(json.dumps({"selected": list(select_episodes(options)), "all": list(episodes), "excluded": excluded}))
 
 
 def play(site, episode, seed):
@@ -84,13 +119,18 @@ def main():
     parser.add_argument("--redis-url")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--faults", type=int, default=6, help="faults at most")
-    parser.add_argument("--only", nargs="+", default=[""], help="parts of the episodes' names")
+    parser.add_argument("--only", nargs="+", default=[], help="parts of the episodes' names")
+    parser.add_argument("--ci", action="store_true", help="also select the episodes whose cheapest topology this is")
+    parser.add_argument("--list", action="store_true", help="print the selection, and run nothing")
     parser.add_argument("--shares", type=int, default=1, help="divide the episodes among this many consecutive seeds")
     parser.add_argument("--defect", default="", help="a defect to plant in a debug build")
     options = parser.parse_args()
+    if options.list:
+        describe_episodes(options)
+        return 0
     options.folder.mkdir(parents=True)
     site, schedule = Deployment(options), random.Random(options.seed)
-    plays = {name: play(site, episode, f"{options.seed} {name}") for name, episode in find_episodes(options).items()}
+    plays = {name: play(site, episode, f"{options.seed} {name}") for name, episode in select_episodes(options).items()}
     check(plays, "no episode was selected")
     if site.database and options.faults > 0:
         plays["promotion"] = play_promotion(site)
