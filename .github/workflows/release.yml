@@ -11,6 +11,17 @@ jobs:
   dependencies:
     uses: ./.github/workflows/dependencies.yml
 
+  # The module is checked in, and its bytes can depend on the architecture that compiled it.
+  verifier:
+    runs-on: ubuntu-24.04
+    container: rust:1.95.0-bookworm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: cargo xtask verifier --check
+
   build:
     strategy:
       matrix:
@@ -35,7 +46,7 @@ jobs:
           if-no-files-found: error
 
   draft:
-    needs: [dependencies, build]
+    needs: [dependencies, verifier, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -16,7 +16,8 @@ jobs:
         options: ["", --fuzz]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      # The verifier's module is compared with a build by exactly the compiler that made it.
+      image: rust:1.95.0-bookworm
       # Tests create network namespaces and trace processes.
       options: --privileged --init
     timeout-minutes: 360

@@ -143,7 +143,7 @@ fn stale(workspace: &Workspace) -> Result<Vec<String>> {
 /// The same for the tests, which run often: compiles only if a source or an artifact changed since the last check
 /// passed, and the SDKs' examples not at all.
 pub(crate) fn stale_since_checked(workspace: &Workspace) -> Result<Vec<String>> {
-    if let Some(changed) = modules::changed(workspace)?.or(crate::verifier::changed(workspace.root())?) {
+    if let Some(changed) = modules::changed(workspace)?.or(crate::verifier::changed(workspace)?) {
         return Ok(vec![changed]);
     }
     let stamp = workspace.metadata()?.target_directory.into_std_path_buf().join("contracts-checked");

@@ -17,11 +17,11 @@ mod wheel;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::size;
 use crate::workspace::Workspace;
+use crate::{size, verifier};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -85,6 +85,9 @@ impl Source<'_> {
 
 /// Makes all artifacts; `false`, and no artifact, if the binary is over its budget.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    if let Some(stale) = verifier::changed(workspace)? {
+        bail!(stale);
+    }
     let binary = match &options.binary {
         Some(binary) => binary.clone(),
         None => size::build(workspace)?,

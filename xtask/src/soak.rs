@@ -20,7 +20,7 @@ use clap::Args;
 use crate::bench::builds::Build;
 use crate::test::{self, Soak};
 use crate::workspace::Workspace;
-use crate::{new_subsystem, toolchains};
+use crate::{new_subsystem, toolchains, verifier};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -100,6 +100,8 @@ const CASPER_NODE: &str = "CASPER_NODE_BIN";
 const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Builds and tests agents with the real toolchain of each language.
 const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
+/// Compiles the verifier's module again, and compares it with the one that is checked in.
+const VERIFIER: &str = "the_verifier_module_is_built_from_its_source";
 /// Every target in `fuzz/targets`; the time is shared evenly.
 const TARGETS: [&str; 23] = [
     "agent_abi",
@@ -147,7 +149,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let binary =
         options.binary.as_ref().map(fs::canonicalize).transpose().context("there is no such binary")?;
     let wanted = options.only.as_ref().map(|_| STORY_TESTS).or(options.filter.as_deref()).unwrap_or_default();
-    let all = || TESTS.into_iter().chain([NEW_SUBSYSTEM, TOOLCHAINS]);
+    let all = || [VERIFIER].into_iter().chain(TESTS).chain([NEW_SUBSYSTEM, TOOLCHAINS]);
     let tests: Vec<&str> = all().filter(|test| test.contains(wanted)).collect();
     if tests.is_empty() {
         bail!("no experiment is called {wanted:?}; there are {}", all().collect::<Vec<_>>().join(", "));
@@ -162,8 +164,12 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
             ));
             continue;
         }
-        if filter == TOOLCHAINS {
-            let result = toolchains::check(workspace, binary.as_deref());
+        let checked = match filter {
+            TOOLCHAINS => Some(toolchains::check(workspace, binary.as_deref())),
+            VERIFIER => Some(verifier::require_current(workspace)),
+            _ => None,
+        };
+        if let Some(result) = checked {
             all_passed &= result.is_ok();
             lines.push(result.map_or_else(
                 |error| format!("{filter}: failed: {error:#}"),

@@ -91,9 +91,19 @@ impl Workspace {
         String::from_utf8(output.stdout).context("`cargo tree` printed something else than UTF-8")
     }
 
+    /// Cargo's target folder. Unlike [`Self::metadata`], this downloads no dependencies.
+    pub(crate) fn target_directory(&self) -> Result<PathBuf> {
+        let mut command = MetadataCommand::new();
+        command.no_deps();
+        Ok(self.run_metadata(command)?.target_directory.into_std_path_buf())
+    }
+
     /// The resolved dependency graph for the release platform, with all of the workspace's features.
     pub(crate) fn metadata(&self) -> Result<Metadata> {
-        let mut command = MetadataCommand::new();
+        self.run_metadata(MetadataCommand::new())
+    }
+
+    fn run_metadata(&self, mut command: MetadataCommand) -> Result<Metadata> {
         command.cargo_path(cargo_program()).current_dir(&self.root);
         command.other_options(["--filter-platform".to_owned(), RELEASE_TARGET.to_owned()]);
         for name in own_variables() {
