@@ -1,12 +1,13 @@
-//! Embeds the Git commit for `--version` and `/status`.
+//! Embeds the Git commit for `--version` and `/status`, and chooses how CI links the binary.
 //!
-//! `BOWLINE_COMMIT` supplies it where the sources are not a Git checkout, as in the Docker build. Without either, the
+//! `BOWLINE_COMMIT` supplies the commit where the sources are not a Git checkout, as in the Docker build. Without either, the
 //! commit is reported as unknown.
 
 use std::path::Path;
 use std::process::Command;
 
 const COMMIT_DIGITS_COUNT: usize = 12;
+const FIXED_ADDRESSES: &str = "BUILD_WITH_FIXED_ADDRESSES";
 
 fn main() {
     println!("cargo::rerun-if-env-changed=BOWLINE_COMMIT");
@@ -17,6 +18,17 @@ fn main() {
     let label = if commit.is_empty() { "unknown commit" } else { &commit };
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
     println!("cargo::rustc-env=BUILD_VERSION={} ({label})", env!("CARGO_PKG_VERSION"));
+    link_for_ci();
+}
+
+/// The loader applies a million relocations at each start of a position-independent debug build, and the tests start it
+/// thousands of times. Fixed addresses need none, but give up address randomization, so only `.ci/run` asks for them.
+fn link_for_ci() {
+    println!("cargo::rerun-if-env-changed={FIXED_ADDRESSES}");
+    let is_debug = std::env::var("PROFILE").is_ok_and(|profile| profile == "debug");
+    if is_debug && std::env::var_os(FIXED_ADDRESSES).is_some() {
+        println!("cargo::rustc-link-arg=-no-pie");
+    }
 }
 
 fn checked_out_commit() -> Option<String> {

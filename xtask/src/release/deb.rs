@@ -145,7 +145,6 @@ fn fields(source: &Source<'_>, installed_kib: usize) -> Result<String> {
 /// The newest version of glibc that the binary needs, by the names of its symbols' versions.
 pub(super) fn glibc_in(binary: &[u8]) -> Option<(u32, u32)> {
     let marker = b"GLIBC_";
-    let places = binary.windows(marker.len()).enumerate().filter(|(_, window)| *window == marker);
     let version = |at: usize| {
         let rest =
             binary[at + marker.len()..].iter().take_while(|byte| byte.is_ascii_digit() || **byte == b'.');
@@ -153,7 +152,7 @@ pub(super) fn glibc_in(binary: &[u8]) -> Option<(u32, u32)> {
         let mut numbers = text.split('.').map(str::parse);
         Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
     };
-    places.filter_map(|(at, _)| version(at)).max()
+    memchr::memmem::find_iter(binary, marker).filter_map(version).max()
 }
 
 /// Debian's name of this build's architecture.

@@ -19,7 +19,9 @@ pub(super) fn strip(from: &Path, to: &Path) -> Result<()> {
 
 /// Compresses without a name and a time in the header.
 pub(super) fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
-    filter("gzip", &["-n", "-c"], bytes)
+    // A test packages the debug binary, which is twice as large as a release, and does not care about the size.
+    let level = if cfg!(test) { "-1" } else { "-6" };
+    filter("gzip", &["-n", "-c", level], bytes)
 }
 
 /// Hexadecimal.
