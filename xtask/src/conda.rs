@@ -29,10 +29,16 @@ impl Package {
         on_path(self.program).map_or_else(|| self.install(target), |found| Ok(Some(found)))
     }
 
+    /// Whether the program is installed or can be.
+    pub(crate) fn is_available(&self, target: &Path) -> bool {
+        on_path(self.program).or_else(|| on_path("micromamba")).is_some()
+            || self.prefix(target).join("bin").join(self.program).is_file()
+    }
+
     /// The program from conda-forge, whatever is on the PATH; `None` without micromamba.
     pub(crate) fn install(&self, target: &Path) -> Result<Option<PathBuf>> {
         let Self { name, version, program } = self;
-        let prefix = target.join(format!("{name}-{version}"));
+        let prefix = self.prefix(target);
         let installed = prefix.join("bin").join(program);
         if installed.is_file() {
             return Ok(Some(installed));
@@ -59,5 +65,9 @@ impl Package {
     pub(crate) fn require(&self, target: &Path) -> Result<PathBuf> {
         self.find_or_install(target)?
             .with_context(|| format!("put `{}` or `micromamba` on the PATH", self.program))
+    }
+
+    fn prefix(&self, target: &Path) -> PathBuf {
+        target.join(format!("{}-{}", self.name, self.version))
     }
 }

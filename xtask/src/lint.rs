@@ -135,10 +135,13 @@ fn failures(folders: &Folders, selection: &Selection) -> Result<Vec<(&'static st
     Ok(results)
 }
 
-fn shellcheck(folders: &Folders, files: &[&Source]) -> Result<String> {
+pub(crate) fn find_shellcheck() -> Result<PathBuf> {
     let find = || packages::on_path("shellcheck");
-    let program = folders
-        .install(|| packages::find_or_install(find, "shellcheck", "install ShellCheck 0.9 or newer"))?;
+    packages::find_or_install(find, "shellcheck", "install ShellCheck 0.9 or newer")
+}
+
+fn shellcheck(folders: &Folders, files: &[&Source]) -> Result<String> {
+    let program = folders.install(find_shellcheck)?;
     let mut command = Command::new(program);
     command.args(["--norc", "--external-sources", "--source-path=SCRIPTDIR", "--format=gcc", "--"]);
     diagnostics(command.args(files).current_dir(&folders.root))

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::packages;
 use crate::postgres::last_lines;
@@ -79,6 +79,19 @@ pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &[&str]) ->
     Ok(modules)
 }
 
+/// Fails unless a supported Node.js and npm are installed, or Debian has them. It installs nothing.
+pub(crate) fn check_available() -> Result<()> {
+    if packages::check_installer().is_err() {
+        return program().map(drop);
+    }
+    if packages::on_path("node").is_some() {
+        return node().map(drop);
+    }
+    let version = packages::candidate_version("nodejs")?;
+    ensure!(is_supported(&version), "Node.js is missing, and apt-get has only version {version}; {MANUALLY}");
+    Ok(())
+}
+
 /// The program `npm`.
 pub(crate) fn program() -> Result<PathBuf> {
     node()?;
@@ -96,7 +109,7 @@ pub(crate) fn node() -> Result<PathBuf> {
     Ok(node)
 }
 
-/// Takes the output of `node --version`.
+/// Takes the output of `node --version`, or the version of a Debian package.
 fn is_supported(version: &str) -> bool {
     version
         .trim_start_matches('v')
@@ -109,7 +122,7 @@ fn is_supported(version: &str) -> bool {
 mod tests {
     #[test]
     fn old_versions_of_node_are_rejected() {
-        let versions = ["v18.20.4\n", "v20.9.0\n", "", "v20.19.0\n", "v22.1.0\n"];
-        assert_eq!(versions.map(super::is_supported), [false, false, false, true, true]);
+        let versions = ["v18.20.4\n", "v20.9.0\n", "", "v20.19.0\n", "v22.1.0\n", "20.19.2+dfsg-1"];
+        assert_eq!(versions.map(super::is_supported), [false, false, false, true, true, true]);
     }
 }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 /// A program that has the name of its Debian package.
 pub(crate) fn program(name: &str) -> Result<PathBuf> {
@@ -90,9 +90,38 @@ fn faketime_library() -> Option<PathBuf> {
 
 /// Installs a package; `manually` is the advice where that is impossible.
 pub(crate) fn install(package: &str, manually: &str) -> Result<()> {
-    demand_apt_get(package, manually)?;
+    if let Err(obstacle) = check_installer() {
+        bail!("{package} is missing, and {obstacle}; {manually}");
+    }
     update_lists(package)?;
     apt_get(package, &format!("install -y -q --no-install-recommends {package}"))
+}
+
+/// Fails if no package can be installed on this machine.
+pub(crate) fn check_installer() -> Result<()> {
+    ensure!(on_path("apt-get").is_some(), "there is no apt-get");
+    let has_root = as_root("true")?.output().is_ok_and(|output| output.status.success());
+    ensure!(has_root, "apt-get needs root or passwordless `sudo`");
+    Ok(())
+}
+
+/// The version of a package that apt-get would install.
+pub(crate) fn candidate_version(package: &str) -> Result<String> {
+    update_lists(package)?;
+    let output = Command::new("apt-cache").args(["show", "--no-all-versions", package]).output()?;
+    let description = String::from_utf8_lossy(&output.stdout);
+    let version = description.lines().find_map(|line| line.strip_prefix("Version: "));
+    Ok(version.with_context(|| format!("apt-get has no package {package}"))?.to_owned())
+}
+
+/// A command that runs as root, and fails instead of asking for a password.
+pub(crate) fn as_root(program: &str) -> Result<Command> {
+    if is_root()? {
+        return Ok(Command::new(program));
+    }
+    let mut sudo = Command::new("sudo");
+    sudo.args(["-n", program]);
+    Ok(sudo)
 }
 
 /// Without apt-get a missing package can't be installed.
@@ -109,11 +138,10 @@ pub(crate) fn update_lists(package: &str) -> Result<()> {
 }
 
 fn apt_get(package: &str, arguments: &str) -> Result<()> {
-    let mut words: Vec<&str> = if is_root()? { Vec::new() } else { vec!["sudo", "-n"] };
-    words.extend(["env", "DEBIAN_FRONTEND=noninteractive", "apt-get"]);
-    words.extend(arguments.split(' '));
-    eprintln!("{package} is missing: {}", words.join(" "));
-    let status = Command::new(words[0]).args(&words[1..]).status();
+    eprintln!("{package} is missing: apt-get {arguments}");
+    let mut command = as_root("env")?;
+    let status =
+        command.args(["DEBIAN_FRONTEND=noninteractive", "apt-get"]).args(arguments.split(' ')).status();
     if !status.is_ok_and(|status| status.success()) {
         bail!("{package} could not be had; run as root: apt-get {arguments}");
     }

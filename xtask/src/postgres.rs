@@ -56,6 +56,11 @@ pub(crate) struct PrivatePostgres {
     settings: Vec<(&'static str, &'static str)>,
 }
 
+/// Finds the server's programs, or installs them.
+pub(crate) fn find_programs() -> Result<PathBuf> {
+    Ok(Binaries::find_or_install()?.bindir().to_owned())
+}
+
 impl PrivatePostgres {
     /// Installs PostgreSQL if needed, starts a fresh server and waits until it accepts connections.
     fn start() -> Result<PrivatePostgres> {

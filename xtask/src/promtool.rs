@@ -22,17 +22,39 @@ pub(crate) struct Prometheus {
     pub(crate) promtool: PathBuf,
 }
 
-/// The programs: this machine's own, or those in the target folder.
-pub(crate) fn find_or_install(target: &Path) -> Result<Prometheus> {
-    if let (Some(server), Some(promtool)) = (packages::on_path("prometheus"), packages::on_path("promtool")) {
-        return Ok(Prometheus { server, promtool });
+impl Prometheus {
+    /// This machine's own programs, or those in the target folder.
+    fn find(target: &Path) -> Option<Self> {
+        if let (Some(server), Some(promtool)) =
+            (packages::on_path("prometheus"), packages::on_path("promtool"))
+        {
+            return Some(Self { server, promtool });
+        }
+        let programs = Self::in_target(target);
+        (programs.server.is_file() && programs.promtool.is_file()).then_some(programs)
     }
-    let folder = target.join("promtool");
-    let programs = Prometheus { server: folder.join("prometheus"), promtool: folder.join("promtool") };
-    if programs.server.is_file() && programs.promtool.is_file() {
+
+    fn in_target(target: &Path) -> Self {
+        let folder = target.join("promtool");
+        Self { server: folder.join("prometheus"), promtool: folder.join("promtool") }
+    }
+}
+
+/// Fails if the programs are missing and cannot be downloaded.
+pub(crate) fn check_available(target: &Path) -> Result<()> {
+    match Prometheus::find(target) {
+        Some(_) => Ok(()),
+        None => packages::demand_apt_get(PACKAGE, MANUALLY),
+    }
+}
+
+/// The programs, which are unpacked into the target folder if this machine has none.
+pub(crate) fn find_or_install(target: &Path) -> Result<Prometheus> {
+    if let Some(programs) = Prometheus::find(target) {
         return Ok(programs);
     }
     packages::demand_apt_get(PACKAGE, MANUALLY)?;
+    let programs = Prometheus::in_target(target);
     let folder = tempfile::tempdir().context("cannot make a temporary directory for Prometheus")?;
     eprintln!("Prometheus: unpacking Debian's package {PACKAGE} into {}", target.display());
     let unpacked = folder.path();

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::postgres::last_lines;
 use crate::{conda, packages};
@@ -45,7 +45,21 @@ pub(crate) fn witness(target: &Path) -> Result<PathBuf> {
 /// The program `python` that has `packages`, each written as `name==version` with a blank between two; `folder` is its place in
 /// the target folder.
 pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &str) -> Result<PathBuf> {
-    install_with(|| packages::find_or_install(with_venv, "python3-venv", MANUALLY), target, folder, packages)
+    install_with(system, target, folder, packages)
+}
+
+/// The system's Python.
+pub(crate) fn system() -> Result<PathBuf> {
+    packages::find_or_install(with_venv, "python3-venv", MANUALLY)
+}
+
+/// Fails if the Python on the PATH is too old. Debian's package would not take its place.
+pub(crate) fn check_version() -> Result<()> {
+    let Some(python) = packages::on_path("python3") else { return Ok(()) };
+    let status =
+        Command::new(&python).args(["-c", "import sys; sys.exit(sys.version_info < (3, 11))"]).status();
+    ensure!(status.is_ok_and(|status| status.success()), "{} is too old; {MANUALLY}", python.display());
+    Ok(())
 }
 
 fn install_with(

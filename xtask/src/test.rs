@@ -1,6 +1,6 @@
 //! `cargo xtask test`: runs the workspace's tests with nextest and provides the programs and servers that they need.
 //!
-//! A full run checks the contract artifacts and then runs the tests and the doctests.
+//! A full run checks the machine and the contract artifacts, and then runs the tests and the doctests.
 //! No test is retried, and a run of no tests fails.
 
 mod changes;
@@ -8,6 +8,7 @@ mod doctests;
 mod nextest;
 mod outcome;
 mod provisioner;
+mod requirements;
 mod resources;
 mod selection;
 
@@ -70,11 +71,15 @@ pub(crate) struct Soak {
 
 /// Builds and runs the selected tests. The caller prints the last line.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
-    let (metadata, mut selection) = (workspace.metadata()?, Selection::of(options));
+    let mut selection = Selection::of(options);
     if let Some(commit) = &options.changed {
-        let filterset = changes::filterset(workspace, &metadata, commit)?;
+        let filterset = changes::filterset(workspace, &workspace.metadata()?, commit)?;
         selection.other_arguments.splice(..0, filterset.map(|filterset| format!("--filterset={filterset}")));
     }
+    if selection.is_everything() && !options.quick {
+        requirements::check(&workspace.target_directory()?)?;
+    }
+    let metadata = workspace.metadata()?;
     let mut packages = metadata.workspace_packages();
     packages.retain(|package| selection.includes(&package.name));
     let mut outcome = if selection.other_arguments == ["--doc"] {
@@ -98,7 +103,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
 
 /// `--no-run`.
 pub(crate) fn prepare(workspace: &Workspace) -> Result<()> {
-    let target = workspace.metadata()?.target_directory.into_std_path_buf();
+    let target = workspace.target_directory()?;
+    requirements::check(&target)?;
     let nextest = Nextest::find_or_install(workspace, &target)?;
     TestRun {
         workspace,

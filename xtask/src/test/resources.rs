@@ -20,28 +20,34 @@ type Provider = fn(&mut Resources<'_>) -> Result<String>;
 /// Only the soak needs it, so it is installed on request.
 const LANGGRAPH: &str = "BOWLINE_TEST_LANGGRAPH";
 
-const PROVIDERS: &[(&str, Provider)] = &[
-    ("BOWLINE_TEST_DATABASE_URL", |run| Ok(run.postgres()?.url())),
-    ("BOWLINE_TEST_PG_BINDIR", |run| text(run.postgres()?.bindir().to_owned())),
-    ("BOWLINE_TEST_PG_USER", |run| Ok(run.postgres()?.account_name().to_owned())),
-    ("BOWLINE_TEST_PGBOUNCER", |_| text(packages::program("pgbouncer")?)),
-    ("BOWLINE_TEST_REDIS", |_| text(packages::redis()?)),
-    ("BOWLINE_TEST_NATS", |_| text(packages::program("nats-server")?)),
-    ("BOWLINE_TEST_AGE", |_| text(packages::program("age")?)),
-    ("BOWLINE_TEST_STRACE", |_| text(packages::program("strace")?)),
-    ("BOWLINE_TEST_IP", |_| text(packages::program_of("iproute2", "ip")?)),
-    ("BOWLINE_TEST_NFT", |_| text(packages::program_of("nftables", "nft")?)),
-    ("BOWLINE_TEST_FAKETIME", |_| text(packages::faketime()?)),
-    ("BOWLINE_TEST_OPENSSL", |_| text(packages::program("openssl")?)),
-    ("BOWLINE_TEST_GO", |_| text(packages::go()?)),
-    ("BOWLINE_TEST_WITNESS", |run| text(python::witness(&run.target)?)),
-    ("BOWLINE_TEST_BASH", |_| {
+/// Finds a program, or installs its Debian package.
+type Finder = fn() -> Result<PathBuf>;
+
+pub(super) const DEBIAN_PROGRAMS: &[(&str, Finder)] = &[
+    ("BOWLINE_TEST_PGBOUNCER", || packages::program("pgbouncer")),
+    ("BOWLINE_TEST_REDIS", packages::redis),
+    ("BOWLINE_TEST_NATS", || packages::program("nats-server")),
+    ("BOWLINE_TEST_AGE", || packages::program("age")),
+    ("BOWLINE_TEST_STRACE", || packages::program("strace")),
+    ("BOWLINE_TEST_IP", || packages::program_of("iproute2", "ip")),
+    ("BOWLINE_TEST_NFT", || packages::program_of("nftables", "nft")),
+    ("BOWLINE_TEST_FAKETIME", packages::faketime),
+    ("BOWLINE_TEST_OPENSSL", || packages::program("openssl")),
+    ("BOWLINE_TEST_GO", packages::go),
+    ("BOWLINE_TEST_BASH", || {
         // Runbooks and scripts call these.
         for name in ["curl", "jq", "make", "openssl"] {
             packages::program(name)?;
         }
-        text(packages::program("bash")?)
+        packages::program("bash")
     }),
+];
+
+const PROVIDERS: &[(&str, Provider)] = &[
+    ("BOWLINE_TEST_DATABASE_URL", |run| Ok(run.postgres()?.url())),
+    ("BOWLINE_TEST_PG_BINDIR", |run| text(run.postgres()?.bindir().to_owned())),
+    ("BOWLINE_TEST_PG_USER", |run| Ok(run.postgres()?.account_name().to_owned())),
+    ("BOWLINE_TEST_WITNESS", |run| text(python::witness(&run.target)?)),
     ("BOWLINE_TEST_CHROMIUM", |run| {
         // The browser's driver is one of the console's packages.
         console::install(run.workspace)?;
@@ -65,7 +71,7 @@ pub(super) struct Resources<'w> {
     postgres: Option<PrivatePostgres>,
     s3: Option<PrivateS3>,
     seaweedfs: Option<SeaweedFs>,
-    provided: BTreeMap<&'static str, Result<String, String>>,
+    provided: BTreeMap<String, Result<String, String>>,
 }
 
 impl<'w> Resources<'w> {
@@ -75,21 +81,27 @@ impl<'w> Resources<'w> {
 
     /// The path or URL of a resource, which is installed or started if this is its first use.
     pub(super) fn provide(&mut self, name: &str) -> Result<String> {
-        let known = PROVIDERS.iter().find(|(known, _)| *known == name);
-        let (name, provider) = known.ok_or_else(|| anyhow!("unknown resource `{name}`"))?;
         if !self.provided.contains_key(name) {
-            let result = provider(self).map_err(|error| format!("{error:#}"));
-            self.provided.insert(name, result);
+            let result = self.install(name).map_err(|error| format!("{error:#}"));
+            self.provided.insert(name.to_owned(), result);
         }
         self.provided[name].clone().map_err(|error| anyhow!(error))
     }
 
     /// Provides everything up front, so that installation does not count towards a test's timeout.
     pub(super) fn provide_all(&mut self) -> Result<()> {
-        PROVIDERS
-            .iter()
-            .filter(|(name, _)| *name != LANGGRAPH)
-            .try_for_each(|(name, _)| self.provide(name).map(drop))
+        let programs = DEBIAN_PROGRAMS.iter().map(|(name, _)| *name);
+        let others = PROVIDERS.iter().map(|(name, _)| *name).filter(|name| *name != LANGGRAPH);
+        programs.chain(others).try_for_each(|name| self.provide(name).map(drop))
+    }
+
+    fn install(&mut self, name: &str) -> Result<String> {
+        if let Some((_, find)) = DEBIAN_PROGRAMS.iter().find(|(known, _)| *known == name) {
+            return text(find()?);
+        }
+        let known = PROVIDERS.iter().find(|(known, _)| *known == name);
+        let (_, provider) = known.ok_or_else(|| anyhow!("unknown resource `{name}`"))?;
+        provider(self)
     }
 
     fn s3_url(&mut self) -> Result<String> {
