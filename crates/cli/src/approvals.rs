@@ -210,7 +210,7 @@ fn with_advice(failure: Failure) -> Failure {
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
         Some("PASSKEY_REQUIRED") => "open the request in the console, where your passkey can sign it",
         Some("FORBIDDEN") if Reason::BoundToCall.is_of_response(reason, &failure.cause) => {
-            "call the action again with `bowline actions call` and a new --key"
+            "the request belongs to a call: end that with `bowline calls cancel`, then call the action again with `bowline actions call` and a new --key"
         }
         Some("BUSY") => "try again",
         _ => return failure,

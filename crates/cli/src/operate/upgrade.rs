@@ -154,8 +154,10 @@ async fn roll_back(context: &Context, RollbackOptions { to, dry_run, settings }:
         None => match DataFolder::open(&config.data) {
             Ok(_lock) => features::roll_back_sqlite(&file, &schema, to, dry_run).await,
             Err(DataError::InUse(path)) => {
-                let running =
-                    RollbackError::NodesConnected(vec![format!("the node that uses {}", path.display())]);
+                let running = RollbackError::NodesConnected(vec![format!(
+                    "the one with the data folder `{}`",
+                    path.display()
+                )]);
                 features::roll_back_sqlite(&file, &schema, to, true).await.and(Err(running))
             }
             Err(error) => return Err(data_refused(&error)),

@@ -15,7 +15,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
 use crate::terminal::output;
 
-const ROTATION_HINT: &str = "if the key was rotated, add --successions";
+const UNTRUSTED_KEY_HINT: &str = "compare your key with the one that the sequencer publishes, over another channel; after a rotation, --successions must lead from yours to the new one";
 
 /// `bowline verify bundle`.
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let bundle = bundle::verify(&text, &policy.sequencer_keys).map_err(|error| {
         let is_only_untrusted = !policy.sequencer_keys.is_empty() && bundle::verify(&text, &[]).is_ok();
         let remedy = if is_only_untrusted {
-            (ErrorCode::Invalid, ROTATION_HINT)
+            (ErrorCode::Invalid, UNTRUSTED_KEY_HINT)
         } else {
             (ErrorCode::Unreadable, "get one with `bowline prove ID --out FILE`")
         };

@@ -66,7 +66,7 @@ pub async fn retry_now(engine: &Engine, job_id: Uuid, now: Timestamp) -> Result<
 pub async fn skip(engine: &Engine, job_id: Uuid, now: Timestamp) -> Result<bool, StoreError> {
     const SQL: &str =
         "UPDATE action_jobs SET state = 'cancelled', ready = false, handed_over = false, ended_at = $2,
-        last_error = 'SKIPPED: an operator skipped it' WHERE job_id = $1 AND state IN ('waiting', 'parked')";
+        last_error = 'SKIPPED: an operator skipped it or cancelled its story' WHERE job_id = $1 AND state IN ('waiting', 'parked')";
     let is_skipped = change(engine, sql(SQL).bind(job_id).bind(now)).await?;
     ordering::advance(engine, vec![job_id], now).await?;
     Ok(is_skipped)

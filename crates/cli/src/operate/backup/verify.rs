@@ -73,6 +73,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     } else {
         output::fields([
             ("backup", verified.manifest.id.to_string()),
+            ("written with", format!("schema version {}", verified.manifest.schema_version)),
             ("files", format!("{}, as they were written", verified.manifest.files.len())),
         ])?;
         store::print_findings(&verified.files)?;
