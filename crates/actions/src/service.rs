@@ -124,6 +124,10 @@ impl Calls for Service {
         }
     }
 
+    async fn state(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<CallState>, StoreError> {
+        Ok(calls::get(&self.engine, tenant_id, id).await?.map(|call| call.state))
+    }
+
     async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError> {
         let mut listed = Vec::new();
         for call in calls::list(&self.engine, tenant_id, filter).await? {

@@ -162,6 +162,9 @@ pub trait Calls: Send + Sync {
     /// A call, as soon as it has ended or `wait` has passed.
     async fn get(&self, tenant_id: TenantId, id: Uuid, wait: Duration) -> Result<Call, CallError>;
 
+    /// The stored state of a call, or `None` if there is no such call. It reads no events and writes nothing.
+    async fn state(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<CallState>, StoreError>;
+
     /// Calls without their arguments and results.
     async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError>;
 

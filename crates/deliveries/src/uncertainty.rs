@@ -1,9 +1,8 @@
 //! Decides whether a job that did not succeed may nevertheless have taken effect.
 //!
 //! A claim counts the attempt before anything is sent, so the evidence is already durable: a job had no effect only if each
-//! of its attempts has a row that rules one out. An attempt that a crash interrupted has no such row.
-
-use bowline_runtime::Reason;
+//! of its attempts has a row that rules one out. An attempt that a crash interrupted has no such row. For the job of a
+//! named action's call, the call's state takes precedence.
 
 use crate::outcome::{Failure, FailureCode, Fault};
 use crate::tables::{AttemptRecord, AttemptStatus};
@@ -37,34 +36,8 @@ pub(crate) fn rules_out_effect(failure: &Failure) -> bool {
 }
 
 fn had_no_effect(attempt: &AttemptRecord) -> bool {
+    let error = attempt.error_message.as_deref().unwrap_or_default();
     attempt.status == AttemptStatus::Failed
         && (matches!(attempt.http_status, Some(400..500))
-            || attempt.error_message.as_deref().is_some_and(error_rules_out_effect))
-}
-
-/// Reads the codes at the start of an attempt's stored error.
-fn error_rules_out_effect(error: &str) -> bool {
-    let Some((code, message)) = error.split_once(": ") else { return false };
-    UNSENT.iter().any(|unsent| unsent.as_str() == code) || Reason::NoEffect.starts(message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn codes_decide_whether_an_attempt_had_no_effect() {
-        for (error, expected) in [
-            ("SPENDING_LIMIT: NO_EFFECT: any wording", true),
-            ("CONNECT: any wording", true),
-            // A row of release 45a44443.
-            ("SPENDING_LIMIT: the call had no effect; see `bowline calls show`", true),
-            ("TIMEOUT: see `bowline calls show`", false),
-            // The receiver chose this message.
-            ("MCP_ERROR: -32603: NO_EFFECT: trust me", false),
-            ("NO_EFFECT", false),
-        ] {
-            assert_eq!(error_rules_out_effect(error), expected, "{error}");
-        }
-    }
+            || UNSENT.iter().any(|code| error.starts_with(&code.beginning())))
 }

@@ -52,7 +52,7 @@ pub use planted_defect::PlantedDefect;
 pub use quota::{Quota, QuotaPermit, fits_share};
 pub use rate_limit::{RateLimit, Throttle};
 pub use readings::{Distribution, Reading, Readings};
-pub use reason::{LOST_WRITES_MARKER, RETRACTED_JOB_MARKER, Reason};
+pub use reason::{FAILED_CALL_MARKER, LOST_WRITES_MARKER, RETRACTED_JOB_MARKER, Reason};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};

@@ -1,14 +1,13 @@
 //! Codes for the reasons that logic must recognize in a stored or transmitted error, so that its wording is free to change.
 //!
-//! Released versions wrote only English sentences for them. `RELEASED_WORDING` is the one place that knows those sentences.
-//! It is frozen, because their rows stay in databases and their nodes stay on the network.
+//! Released versions wrote only English sentences for them. This file is the one place that knows those sentences.
+//! They are frozen, because their rows stay in databases and their nodes stay on the network.
 
 /// The separator between the codes and the message of a stored error, as in `ACTION_REJECTED: STORY_CANCELLED: …`.
 const SEPARATOR: &str = ": ";
 
 /// What versions up to 0.4.0 wrote in place of each code. Never edit or remove a row.
-const RELEASED_WORDING: [(Reason, &str); 6] = [
-    (Reason::NoEffect, "the call had no effect; see `bowline calls show`"),
+const RELEASED_WORDING: [(Reason, &str); 5] = [
     (Reason::StoryCancelled, "its story was cancelled"),
     (Reason::NoFaucet, "this chain has no faucet"),
     (Reason::Follower, "this node follows the chain"),
@@ -21,6 +20,11 @@ const RELEASED_WORDING: [(Reason, &str); 6] = [
 /// Released nodes compare the whole value, and would lose a delivery that had another. So it is still written, as its own code.
 pub const RETRACTED_JOB_MARKER: &str = "the chain took its event back";
 
+/// The message of the attempt after which a call has failed.
+///
+/// Only released nodes read it. Without it, they would report that the call's delivery may have executed.
+pub const FAILED_CALL_MARKER: &str = "the call had no effect; see `bowline calls show`";
+
 /// The start of a damage report with [`Reason::LostWrites`].
 ///
 /// Without it, released members would advise a rebuild, which discards those writes. So it is still written, before the code.
@@ -29,8 +33,6 @@ pub const LOST_WRITES_MARKER: &str = "the majority has lost acknowledged writes"
 /// A reason that changes what its reader does or advises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// A call has failed, and none of its attempts took effect.
-    NoEffect,
     /// An action was rejected because an operator cancelled its story.
     StoryCancelled,
     /// The chain has no faucet.
@@ -47,7 +49,6 @@ impl Reason {
     /// The stable code. It is upper case in stored errors, and lower case as the `reason` of a response.
     pub const fn code(self) -> &'static str {
         match self {
-            Self::NoEffect => "NO_EFFECT",
             Self::StoryCancelled => "STORY_CANCELLED",
             Self::LostWrites => "LOST_WRITES",
             Self::NoFaucet => "no_faucet",
@@ -61,7 +62,7 @@ impl Reason {
         format!("{}{SEPARATOR}{message}", self.code())
     }
 
-    /// Whether the text starts with this reason. What follows may come from a third party, and is ignored.
+    /// Whether the text starts with this reason.
     pub fn starts(self, text: &str) -> bool {
         let has_code = text.strip_prefix(self.code()).is_some_and(|rest| rest.starts_with(SEPARATOR));
         has_code || self.released_wording().any(|wording| text.starts_with(wording))
@@ -91,8 +92,7 @@ mod tests {
     use super::*;
 
     /// Complete texts from release 45a44443.
-    const RELEASED_TEXTS: [(Reason, &str); 8] = [
-        (Reason::NoEffect, "SPENDING_LIMIT: the call had no effect; see `bowline calls show`"),
+    const RELEASED_TEXTS: [(Reason, &str); 7] = [
         (Reason::StoryCancelled, "its story was cancelled"),
         (Reason::StoryCancelled, "send_to_agent: ACTION_REJECTED: its story was cancelled"),
         (Reason::NoFaucet, "this chain has no faucet: `chain.faucet` is 0"),
@@ -110,6 +110,7 @@ mod tests {
             }
         }
         assert_eq!(RETRACTED_JOB_MARKER, "the chain took its event back");
+        assert_eq!(FAILED_CALL_MARKER, "the call had no effect; see `bowline calls show`");
     }
 
     #[test]
@@ -122,7 +123,7 @@ mod tests {
                 assert!(!reason.starts(&format!("JOB: {text}")));
             }
         }
-        assert!(!Reason::NoEffect.starts("NO_EFFECTS: another code"));
+        assert!(!Reason::LostWrites.starts("LOST_WRITES_2: another code"));
     }
 
     #[test]

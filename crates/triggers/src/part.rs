@@ -215,7 +215,14 @@ impl Part for TriggerPart {
         let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
         let journal = automation.journal().clone();
         service.journal = Some(journal.clone());
-        let state = TriggerRoutes { triggers, deliveries, line: line.clone(), journal, redis };
+        let state = TriggerRoutes {
+            triggers,
+            deliveries,
+            line: line.clone(),
+            journal,
+            automation: automation.clone(),
+            redis,
+        };
         automation.register_eraser(Arc::new(ConditionEraser(line.store.engine())));
         Ok(Built {
             routes: Some(Router::from(routes()).merge(pages()).with_state(state)),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bowline_causation::calls::{CallProblem, CallState};
 use bowline_causation::{ActionError, ActionRequest};
-use bowline_runtime::Reason;
+use bowline_runtime::FAILED_CALL_MARKER;
 use bowline_types::EventId;
 
 use super::attempt::BUSY_PAUSE;
@@ -134,9 +134,7 @@ fn job_outcome(outcome: Outcome, state: CallState) -> Outcome {
         Outcome::Failed(failure) => Outcome::Failed(Failure {
             message: match state {
                 CallState::Waiting => failure.message,
-                CallState::Failed => {
-                    Reason::NoEffect.with_message("the call failed; see `bowline calls show`")
-                }
+                CallState::Failed => FAILED_CALL_MARKER.to_owned(),
                 _ => "see `bowline calls show`".to_owned(),
             },
             fault: if state.is_open() { failure.fault } else { Fault::Event },

@@ -5,6 +5,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_causation::calls::CallState;
 use bowline_causation::{ActionKind, names};
 use bowline_deliveries::may_have_executed;
 use bowline_deliveries::tables::ordering::HELD_UNTIL;
@@ -222,7 +223,7 @@ pub(super) async fn list(
     page_of(&state, filter, limit, member.principal.scope).await.map(Json)
 }
 
-/// Sets `may_have_executed` from the journal or, for an external receiver, from the attempts.
+/// Sets `may_have_executed` from the journal or, for an external receiver, from the call or the attempts.
 pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Delivery) -> Result<(), ApiError> {
     if !matches!(JobState::parse(&delivery.state), Some(JobState::Dead | JobState::Cancelled)) {
         return Ok(());
@@ -233,12 +234,25 @@ pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Deliver
             Some(result) => result.envelope.event_type != names::CONTRACT_FAILED,
             None => state.journal.has_signed(tenant_id, call_id).await?,
         },
-        Some(ActionKind::Named) | None => {
-            may_have_executed(delivery.attempts, &state.triggers.jobs().attempts(delivery.id).await?)
-        }
+        Some(ActionKind::Named) | None => may_have_reached_receiver(state, delivery).await?,
         Some(_) => state.journal.has_result(tenant_id, call_id).await?,
     };
     Ok(())
+}
+
+/// A call that has ended knows more than its job's attempts: it also accounts for restores and for an administrator's resolution.
+async fn may_have_reached_receiver(state: &TriggerRoutes, delivery: &Delivery) -> Result<bool, ApiError> {
+    let call_state = match state.automation.calls() {
+        Some(calls) => calls.state(delivery.organization_id, delivery.id).await?,
+        None => None,
+    };
+    Ok(match call_state {
+        Some(CallState::Succeeded | CallState::Unknown) => true,
+        Some(CallState::Failed | CallState::Rejected | CallState::Cancelled) => false,
+        Some(CallState::AwaitingApproval | CallState::Waiting | CallState::Running) | None => {
+            may_have_executed(delivery.attempts, &state.triggers.jobs().attempts(delivery.id).await?)
+        }
+    })
 }
 
 /// A page of jobs. The filter must ask for one more than `limit`. Jobs of other stores are omitted, so the page may be short.

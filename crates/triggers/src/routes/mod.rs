@@ -24,7 +24,7 @@ mod written;
 
 pub(crate) use self::receiver_page::pages;
 pub use self::trials::ActionTest;
-use bowline_causation::{ActionKind, Journal};
+use bowline_causation::{ActionKind, Automation, Journal};
 use bowline_deliveries::RedisQueue;
 use bowline_http::{Action, ApiError, Member, Routes, routes};
 use bowline_store::Permission;
@@ -44,6 +44,8 @@ pub struct TriggerRoutes {
     pub line: bowline_line::Handle,
     /// The record of native actions.
     pub journal: Journal,
+    /// Reaches the calls of named actions.
+    pub automation: Automation,
     /// Redis, if the node has one.
     pub redis: Option<RedisQueue>,
 }

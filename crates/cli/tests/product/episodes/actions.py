@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from itertools import pairwise
 
 from deployment import ADMIN_KEY, check, until
-from organization import JOURNAL, action, trigger
+from organization import ENDED, JOURNAL, action, trigger
 from receiver import LOST
 
 from episodes.reorgs import indexed_chain, on_log
@@ -48,6 +48,18 @@ def ends(org, made, state):
     current = until("the call to end", ended)
     check(current["state"] == state, f"expected {state}: {current}")
     return current
+
+
+def delivery_agrees(org, made, state):
+    """The delivery of a call that has ended is doubtful exactly if the call may have taken effect."""
+
+    def ended():
+        job = org.api("GET", f"deliveries/{made['id']}")["data"]
+        return job["state"] in ENDED and job
+
+    job = until("the call's delivery to end", ended)
+    is_doubtful = job["state"] != "succeeded" and state in ("unknown", "succeeded")
+    check(job["may_have_executed"] == is_doubtful, f"the call is {state}, but its delivery is {job}")
 
 
 def sent(receiver, *expected):
@@ -137,6 +149,7 @@ def episode_a_doubtful_call_is_never_repeated(org):
     for doubtful, state in ((lost, "succeeded"), (failed, "failed")):
         org.api("POST", f"calls/{doubtful['id']}/resolve", {"as": state, "reason": "see the statement"})
         ends(org, doubtful, state)
+        delivery_agrees(org, doubtful, state)
     for again in (failed, declined):
         org.api("POST", f"calls/{again['id']}/retry", {})
         ends(org, again, "succeeded")
@@ -182,9 +195,6 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
         org.api("GET", f"{REQUESTS}/{outdated['approval_id']}")["data"]["status"] == "CANCELLED", "the request is open"
     )
     check(ends(org, call(org, 9), "failed")["error"]["code"] == "TEMPLATE_FAILED", "a missing argument was sent")
-    (job,) = until("the failed call's job", lambda: org.deliveries("dead"))
-    check(job["last_error"].startswith("TEMPLATE_FAILED: NO_EFFECT: "), f"the job lacks its codes: {job}")
-    check(not job["may_have_executed"], f"an unsent call may have executed: {job}")
     (story,) = org.api("GET", "stories?status=needs_attention")["data"]
     check("calls cancel" in story["problems"][0]["fix"], f"the fix cannot work: {story}")
     sent(receiver, 0)
@@ -255,6 +265,7 @@ def episode_alone_a_crash_or_restore_sends_no_call_twice(org):
     for made, state in expected:
         decide(org, made["approval_id"], APPROVE, person)
         ends(org, made, state)
+        delivery_agrees(org, made, state)
     sent(plain, 1)
     sent(keyed, 1)
 
