@@ -37,10 +37,11 @@ pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<Tes
             let command = command.replace("${EVM_PORT}", &recording.ports["EVM_PORT"].to_string());
             let words: Vec<_> = command.split(' ').chain(["--output", "json"]).collect();
             let report = bowline(&recording.folder, &words).await.json(0);
-            // Earlier releases credited the actor with a signature that the node had made.
-            let report =
-                report.to_string().replace("was signed by the node for ", "was signed by ").parse().unwrap();
-            assert_eq!(losses(&verification["report"], &report, "", &[]), [""; 0], "{name}");
+            // Releases before 0.4.0 credited the actor with a signature that the node had made.
+            let [released, current]: [Value; 2] = [&verification["report"], &report].map(|report| {
+                report.to_string().replace("was signed by the node for ", "was signed by ").parse().unwrap()
+            });
+            assert_eq!(losses(&released, &current, "", &[]), [""; 0], "{name}");
         }
     }
 }
