@@ -71,6 +71,11 @@ pub(crate) async fn every_released_backup_verifies_and_restores(site: Arc<TestSi
         let verified =
             operate(&site, "backup verify --destination backup --config archive.yaml").await.json(0);
         assert_eq!(verified["store"]["warnings_total"], duplicate_keys(&folder), "{verified}");
+        if release.ends_with("45a44443") && site.database_url().is_none() {
+            let words = ["backup", "verify", "--destination", "backup", "--config", "archive.yaml"];
+            let printed = bowline(&site.path(""), &words).await;
+            assert!(printed.must(0).stderr.contains("the backup has schema version 91"), "{printed:?}");
+        }
         operate(&site, "backup restore --destination backup --data data --replace").await.must(0);
         assert_eq!(event_count(&site).await, verified["backup"]["events"]);
     }

@@ -73,7 +73,6 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     } else {
         output::fields([
             ("backup", verified.manifest.id.to_string()),
-            ("written with", format!("schema version {}", verified.manifest.schema_version)),
             ("files", format!("{}, as they were written", verified.manifest.files.len())),
         ])?;
         store::print_findings(&verified.files)?;
@@ -83,6 +82,12 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             None => output::line(
                 "the rows were counted, but the store was not opened: see --scratch-database-url",
             )?,
+        }
+        let written = verified.manifest.schema_version;
+        if verified.audit.as_ref().is_some_and(|report| report.schema_version != written) {
+            output::talk(&format!(
+                "note: the backup has schema version {written}; a migrated copy was checked"
+            ));
         }
     }
     if let Some(problem) = archive_problem.filter(|_| is_clean) {
