@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_causation::{ActionKind, Automation};
+use bowline_causation::ActionKind;
+use bowline_causation::calls::{Calls, EvmFinality};
+use bowline_deliveries::dispatch::Dispatcher;
 use bowline_deliveries::{DeliveryHandles, OwnersOf};
 use bowline_http::WaitingRequests;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, Dependencies, Offer, Part, PartError, build_alone};
+use bowline_part::{Built, Dependencies, Part, PartError};
 use bowline_store::continuity::CarriedTable;
 use bowline_store::{EncodedColumn, Migration};
 
@@ -27,9 +29,7 @@ const WAITING_MAX: usize = 1_024;
 
 /// The subsystem of named actions.
 #[derive(Debug)]
-pub struct ActionsPart {
-    deliveries: Offer<DeliveryHandles>,
-}
+pub struct ActionsPart;
 
 impl ActionsPart {
     /// The owners of calls' jobs.
@@ -37,11 +37,6 @@ impl ActionsPart {
         open: |store| Arc::new(ActionOwners(Arc::clone(store))),
         count: |inspector| Box::pin(actions::count(inspector)),
     };
-
-    /// These deliveries send the calls.
-    pub fn new(deliveries: Offer<DeliveryHandles>) -> Self {
-        Self { deliveries }
-    }
 }
 
 #[async_trait]
@@ -83,14 +78,13 @@ impl Part for ActionsPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        build_alone(self, dependencies).await
-    }
-
-    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
-        let (deliveries, service) =
-            (self.deliveries.take()?.deliveries, Arc::new(Service::new(automation.clone())));
-        deliveries.set_dispatcher(Arc::downgrade(&service) as _);
-        automation.register_calls(Arc::clone(&service) as _);
+        let automation = &dependencies.automation;
+        let ports = automation.ports();
+        let deliveries = ports.resolve::<DeliveryHandles>(NAME)?.deliveries.clone();
+        ports.require::<dyn EvmFinality>(NAME);
+        let service = Arc::new(Service::new(automation.clone()));
+        ports.provide::<dyn Dispatcher>(Arc::clone(&service) as _);
+        ports.provide::<dyn Calls>(Arc::clone(&service) as _);
         automation.register_eraser(Arc::clone(&service) as _);
         automation.register(ActionKind::Named, Arc::clone(&service) as _);
         let stopping = bowline_runtime::Shutdown::new();

@@ -9,13 +9,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_causation::{ActionKind, Automation};
+use bowline_causation::calls::HostedAgents;
+use bowline_causation::{ActionKind, Ports};
 use bowline_cluster::{ClusterNode, Settings};
 use bowline_http::openapi::Fragment;
 use bowline_line::Handle as Line;
 use bowline_part::{
-    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError,
-    PartTasks, PendingArchive, Role,
+    ArchiveError, Archived, BackupFiles, Built, CheckName, Dependencies, FactSource, Fault, Look, Part,
+    PartError, PartTasks, PendingArchive, Role,
 };
 use bowline_runtime::{Checked, Shutdown, compute};
 use bowline_store::{Snapshot, StoreError};
@@ -55,7 +56,7 @@ pub struct AgentPart {
     dir: PathBuf,
     /// The host, in the process that runs it.
     host: OnceLock<Services>,
-    cluster: Option<(Settings, Offer<ClusterNode>)>,
+    cluster: Option<Settings>,
     member: OnceLock<ClusterMember>,
     other_host: Option<String>,
 }
@@ -66,10 +67,10 @@ impl AgentPart {
         Self { config, dir, host: OnceLock::new(), cluster: None, member: OnceLock::new(), other_host: None }
     }
 
-    /// Makes the node a member of a cluster. The offer is filled when the part is built in the process that hosts agents.
+    /// Makes the node a member of a cluster. The process that hosts agents then provides the port [`ClusterNode`].
     #[must_use]
-    pub fn clustered(self, settings: Settings, offer: Offer<ClusterNode>) -> Self {
-        Self { cluster: Some((settings, offer)), ..self }
+    pub fn clustered(self, settings: Settings) -> Self {
+        Self { cluster: Some(settings), ..self }
     }
 
     /// Leaves the stored agents closed, and responds to requests about agents with this explanation.
@@ -78,16 +79,17 @@ impl AgentPart {
         Self { other_host: Some(explanation), ..self }
     }
 
-    async fn open(&self, line: Line, secret: Secret) -> Result<Services, OpenError> {
+    async fn open(&self, line: Line, secret: Secret, ports: &Ports) -> Result<Services, OpenError> {
         let (config, dir) = (self.config.clone(), self.dir.clone());
-        let Some((settings, offer)) = self.cluster.clone() else {
+        let Some(settings) = self.cluster.clone() else {
             return Services::open(config, line, dir, secret).await;
         };
         let secret_file = dir.with_file_name(KEY_FILE);
         let member =
             Box::pin(ClusterMember::open(MemberOptions { config, settings, line, dir, secret, secret_file }))
                 .await?;
-        offer.give(ClusterNode { cluster: member.cluster().clone(), workload: Arc::new(member.clone()) });
+        let node = ClusterNode { cluster: member.cluster().clone(), workload: Arc::new(member.clone()) };
+        ports.provide(Arc::new(node));
         Ok(self.member.get_or_init(|| member).host().clone())
     }
 }
@@ -147,10 +149,89 @@ impl Part for AgentPart {
         audit::faults(snapshot, of, limit).await
     }
 
-    fn has_files(&self) -> bool {
-        true
+    fn backup_files(&self) -> Option<&dyn BackupFiles> {
+        Some(self)
     }
 
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
+        let without =
+            |state: AgentRoutes| Built { routes: Some(state.into_router(automation)), ..Built::default() };
+        if !self.config.enabled {
+            return Ok(without(AgentRoutes::Unset));
+        }
+        if !dependencies.runs_here || self.other_host.is_some() {
+            automation.register_remote_work(NAME);
+        }
+        if !dependencies.runs_here {
+            return Ok(without(AgentRoutes::Elsewhere));
+        }
+        if let Some(explanation) = self.other_host.as_deref() {
+            return Ok(without(AgentRoutes::OtherHost(explanation.into())));
+        }
+        let secret = dependencies.keys.key(KEY_FILE)?;
+        let opening = self.open(dependencies.line.clone(), secret, automation.ports());
+        let host = Box::pin(opening).await.map_err(|error| PartError::Setting(format!("agents: {error}")))?;
+        // A part is built once, so this can't fail.
+        drop(self.host.set(host.clone()));
+        tracing::info!(
+            component = "agents",
+            node = host.config().node.as_str(),
+            agents = host.agents().len(),
+            "Agents are open"
+        );
+        let metrics = AgentMetrics::new(host.clone(), dependencies.metrics.clone());
+        let listener = match self.config.metrics_address {
+            Some(address) => Some(Listener::bind(address, host.clone(), metrics.clone()).await?),
+            None => None,
+        };
+        let handler = SendToAgent {
+            host: (*host).clone(),
+            router: host.router().clone(),
+            journal: automation.journal().clone(),
+        };
+        automation.register(ActionKind::SendToAgent, Arc::new(handler));
+        let status = Arc::new(HostStatus((*host).clone()));
+        automation.ports().provide::<dyn HostedAgents>(Arc::clone(&status) as _);
+        automation.register_work(NAME, status);
+        let automation = automation.clone();
+        let stopping = Shutdown::new();
+        let member = self.member.get().cloned();
+        let state = AgentRoutes::here(host.clone(), member.clone(), metrics.clone(), stopping.clone());
+        Ok(Built {
+            routes: Some(state.into_router(&automation)),
+            chapters: vec![Arc::new(AgentChapters(host.clone()))],
+            facts: vec![Arc::new(Figures(host.clone()))],
+            grace: GRACE,
+            start: Box::new(move |PartTasks { followers, .. }| {
+                host.tools().connect(automation.clone());
+                host.subscriber().connect(automation);
+                host.start(followers);
+                let shutdown = followers.shutdown().clone();
+                followers.spawn("agents subscriptions", async move {
+                    host.subscriber().run(&host, shutdown).await
+                });
+                if let Some(member) = member {
+                    member.start(followers, metrics.clone());
+                }
+                followers.spawn("agents figures", metrics.run(followers.shutdown().clone()));
+                let shutdown = followers.shutdown().clone();
+                followers.spawn("agents clients", async move {
+                    shutdown.begun().await;
+                    stopping.begin();
+                    Ok::<_, Infallible>(())
+                });
+                if let Some(listener) = listener {
+                    listener.spawn(followers);
+                }
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+#[async_trait]
+impl BackupFiles for AgentPart {
     fn shares_cut(&self) -> bool {
         self.host.get().is_some()
     }
@@ -218,89 +299,6 @@ impl Part for AgentPart {
             found: "the store has events from hosted agents, but the backup has none of their files"
                 .to_owned(),
         }])
-    }
-
-    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
-        let without =
-            |state: AgentRoutes| Built { routes: Some(state.into_router(automation)), ..Built::default() };
-        if !self.config.enabled {
-            return Ok(without(AgentRoutes::Unset));
-        }
-        if !dependencies.runs_here || self.other_host.is_some() {
-            automation.register_remote_work(NAME);
-        }
-        if !dependencies.runs_here {
-            return Ok(without(AgentRoutes::Elsewhere));
-        }
-        if let Some(explanation) = self.other_host.as_deref() {
-            return Ok(without(AgentRoutes::OtherHost(explanation.into())));
-        }
-        let secret = dependencies.keys.key(KEY_FILE)?;
-        let opening = self.open(dependencies.line.clone(), secret);
-        let host = Box::pin(opening).await.map_err(|error| PartError::Setting(format!("agents: {error}")))?;
-        // A part is built once, so this can't fail.
-        drop(self.host.set(host.clone()));
-        tracing::info!(
-            component = "agents",
-            node = host.config().node.as_str(),
-            agents = host.agents().len(),
-            "Agents are open"
-        );
-        let metrics = AgentMetrics::new(host.clone(), dependencies.metrics.clone());
-        let listener = match self.config.metrics_address {
-            Some(address) => Some(Listener::bind(address, host.clone(), metrics.clone()).await?),
-            None => None,
-        };
-        let handler = SendToAgent {
-            host: (*host).clone(),
-            router: host.router().clone(),
-            journal: automation.journal().clone(),
-        };
-        automation.register(ActionKind::SendToAgent, Arc::new(handler));
-        let status = Arc::new(HostStatus((*host).clone()));
-        automation.register_hosted_agents(Arc::clone(&status) as _);
-        automation.register_work(NAME, status);
-        let automation = automation.clone();
-        let stopping = Shutdown::new();
-        let member = self.member.get().cloned();
-        let state = AgentRoutes::here(host.clone(), member.clone(), metrics.clone(), stopping.clone());
-        Ok(Built {
-            routes: Some(state.into_router(&automation)),
-            chapters: vec![Arc::new(AgentChapters(host.clone()))],
-            facts: vec![Arc::new(Figures(host.clone()))],
-            grace: GRACE,
-            start: Box::new(move |PartTasks { followers, .. }| {
-                host.tools().connect(automation.clone());
-                host.subscriber().connect(automation);
-                host.start(followers);
-                let shutdown = followers.shutdown().clone();
-                followers.spawn("agents subscriptions", async move {
-                    host.subscriber().run(&host, shutdown).await
-                });
-                if let Some(member) = member {
-                    member.start(followers, metrics.clone());
-                }
-                followers.spawn("agents figures", metrics.run(followers.shutdown().clone()));
-                let shutdown = followers.shutdown().clone();
-                followers.spawn("agents clients", async move {
-                    shutdown.begun().await;
-                    stopping.begin();
-                    Ok::<_, Infallible>(())
-                });
-                if let Some(listener) = listener {
-                    listener.spawn(followers);
-                }
-            }),
-            ..Built::default()
-        })
     }
 }
 

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bowline_causation::calls::{self, Calls};
 use bowline_causation::{ActionKind, Automation};
 use bowline_deliveries::{DeliveryHandles, OwnersOf};
 use bowline_http::{Access, AccessConfig, Networks};
-use bowline_part::{
-    Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks,
-};
+use bowline_part::{Built, CheckName, Dependencies, FactSource, Fault, Look, Part, PartError, PartTasks};
 use bowline_projection::{Leader, Projector, Settings};
 use bowline_runtime::{Checked, Shutdown};
 use bowline_store::continuity::CarriedTable;
@@ -62,20 +61,20 @@ pub struct Surroundings {
 pub struct ApprovalsPart {
     config: Config,
     surroundings: Surroundings,
-    /// The deliveries that carry messages to people; `None` in a node without them.
-    deliveries: Option<Offer<DeliveryHandles>>,
+    /// Whether the node has deliveries and named actions.
+    has_deliveries: bool,
 }
 
 impl ApprovalsPart {
     /// Approvals by these settings.
     pub fn new(config: Config, surroundings: Surroundings) -> Self {
-        Self { config, surroundings, deliveries: None }
+        Self { config, surroundings, has_deliveries: false }
     }
 
-    /// Adds messages to people, which these deliveries carry.
+    /// Adds messages to people and the approval of calls, which need deliveries and named actions.
     #[must_use]
-    pub fn telling(self, deliveries: Offer<DeliveryHandles>) -> Self {
-        Self { deliveries: Some(deliveries), ..self }
+    pub fn with_deliveries(self) -> Self {
+        Self { has_deliveries: true, ..self }
     }
 
     /// The people of a store, as owners of the jobs that carry their messages.
@@ -104,8 +103,11 @@ impl ApprovalsPart {
         dependencies: &Dependencies<'_>,
         secret: Option<&Secret>,
     ) -> Result<Vec<SealedColumn>, PartError> {
-        let Some(deliveries) = &self.deliveries else { return Ok(Vec::new()) };
-        let mut columns = vec![secrets::senders(deliveries.take()?.deliveries.secrets_key())];
+        if !self.has_deliveries {
+            return Ok(Vec::new());
+        }
+        let handles = dependencies.automation.ports().resolve::<DeliveryHandles>(NAME)?;
+        let mut columns = vec![secrets::senders(handles.deliveries.secrets_key())];
         if self.config.secrets_key.is_none() {
             let secret = secret.cloned().unwrap_or_else(|| Secret::new(""));
             columns.push(secrets::people(secrets::sealing_key(&dependencies.line.secrets_keys, &secret)));
@@ -232,14 +234,7 @@ impl Part for ApprovalsPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let is_enabled = self.config.enabled || self.config.address.is_some();
         automation.register_eraser(Arc::new(Eraser {
             journal: automation.journal().clone(),
@@ -264,8 +259,9 @@ impl Part for ApprovalsPart {
         let line = &dependencies.line;
         let (secret, archive) = (self.secret(dependencies)?, self.archive()?);
         let desk = Desk::with_archive(line.clone(), &secret, self.config.clone(), archive);
-        if let Some(deliveries) = &self.deliveries {
-            desk.send_by(deliveries.take()?.deliveries.actions());
+        if self.has_deliveries {
+            desk.send_by(automation.ports().resolve::<DeliveryHandles>(NAME)?.deliveries.actions());
+            automation.ports().require::<dyn Calls>(NAME);
         }
         register_action(desk.clone(), automation);
         let Surroundings { access, limits, neighbours, .. } = &self.surroundings;
@@ -352,7 +348,7 @@ impl Part for ApprovalsPart {
 fn register_action(desk: Desk, automation: &Automation) {
     desk.connect(automation);
     let handler = Arc::new(StartApproval { desk, journal: automation.journal().clone() });
-    automation.register_approvals(Arc::clone(&handler) as _);
+    automation.ports().provide::<dyn calls::Approvals>(Arc::clone(&handler) as _);
     automation.register(ActionKind::StartApproval, handler);
 }
 

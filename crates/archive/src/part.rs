@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
+use bowline_part::{Built, CheckName, Dependencies, Look, Part, PartError};
 use bowline_runtime::Checked;
 
 use crate::health::CHECKS;
@@ -22,7 +22,6 @@ pub struct ArchivePart {
     config: Config,
     cursor_sources: Vec<CursorSource>,
     before_removal: Vec<BeforeRemoval>,
-    offer: Offer<Arc<Archiver>>,
 }
 
 impl ArchivePart {
@@ -32,12 +31,7 @@ impl ArchivePart {
         cursor_sources: Vec<CursorSource>,
         before_removal: Vec<BeforeRemoval>,
     ) -> Self {
-        Self { config, cursor_sources, before_removal, offer: Offer::of(NAME) }
-    }
-
-    /// The archiver, once this part is built.
-    pub fn offer(&self) -> Offer<Arc<Archiver>> {
-        self.offer.clone()
+        Self { config, cursor_sources, before_removal }
     }
 }
 
@@ -78,7 +72,7 @@ impl Part for ArchivePart {
             Archiver::new(dependencies.line.clone(), self.config.clone(), self.cursor_sources.clone())
                 .with_hooks(self.before_removal.clone()),
         );
-        self.offer.give(Arc::clone(&archiver));
+        dependencies.automation.ports().provide(Arc::clone(&archiver));
         let is_automatic = self.config.destination.is_some() && self.config.interval_secs > 0;
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(Arc::clone(&archiver))),

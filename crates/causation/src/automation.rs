@@ -1,7 +1,7 @@
 //! The registry through which the subsystems of one process act on each other.
 //!
-//! Parts register while they are built and look things up once they run, so their order does not matter. Registered values
-//! often hold the registry in turn, so the node breaks those cycles with a [`RegistryGuard`] when it stops.
+//! It has the [`Ports`], each with one provider, and the lists to which any part may add: native actions, erasers and work.
+//! Registered values often hold the registry in turn, so the node breaks those cycles with a [`RegistryGuard`] when it stops.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,25 +15,19 @@ use uuid::Uuid;
 
 use crate::calls::{ACTION_INITIATOR, Approvals, Calls, EvmFinality, HostedAgents};
 use crate::work::{Work, WorkMark, WorkSource};
-use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, CopyEraser, Journal};
+use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, CopyEraser, Journal, Ports};
 
 /// The registry; cheap to clone.
 #[derive(Clone)]
 pub struct Automation {
     journal: Journal,
+    ports: Ports,
     entries: Arc<Mutex<Entries>>,
 }
 
 #[derive(Default)]
 struct Entries {
     handlers: HashMap<ActionKind, Arc<dyn ActionHandler>>,
-    deliveries: Option<Arc<dyn DeliveryIndex>>,
-    subscriptions: Option<Arc<dyn Subscriptions>>,
-    finality: Option<Arc<dyn Finality>>,
-    calls: Option<Arc<dyn Calls>>,
-    approvals: Option<Arc<dyn Approvals>>,
-    hosted_agents: Option<Arc<dyn HostedAgents>>,
-    evm_finality: Option<Arc<dyn EvmFinality>>,
     work_sources: Vec<(&'static str, Arc<dyn WorkSource>)>,
     remote_work: Vec<String>,
     erasers: Vec<Arc<dyn CopyEraser>>,
@@ -113,7 +107,7 @@ pub trait Finality: fmt::Debug + Send + Sync {
 impl Automation {
     /// An empty registry.
     pub fn new(line: bowline_line::Handle) -> Self {
-        Self { journal: Journal::new(line), entries: Arc::default() }
+        Self { journal: Journal::new(line), ports: Ports::default(), entries: Arc::default() }
     }
 
     /// Registers the handler of an action.
@@ -121,54 +115,29 @@ impl Automation {
         self.entries().handlers.insert(kind, handler);
     }
 
-    /// Registers the provider of subscriptions.
-    pub fn register_subscriptions(&self, provider: Arc<dyn Subscriptions>) {
-        self.entries().subscriptions = Some(provider);
-    }
-
-    /// Registers the finality of a chain whose blocks are not final at once.
-    pub fn register_finality(&self, finality: Arc<dyn Finality>) {
-        self.entries().finality = Some(finality);
+    /// The ports.
+    pub fn ports(&self) -> &Ports {
+        &self.ports
     }
 
     /// The contract chain's finality; `None` if every block is final.
     pub fn finality(&self) -> Option<Arc<dyn Finality>> {
-        self.entries().finality.clone()
+        self.ports.optional()
     }
 
-    /// Registers the named actions.
-    pub fn register_calls(&self, provider: Arc<dyn Calls>) {
-        self.entries().calls = Some(provider);
-    }
-
-    /// The named actions, if this process provides that.
+    /// The named actions, if this build has them.
     pub fn calls(&self) -> Option<Arc<dyn Calls>> {
-        self.entries().calls.clone()
+        self.ports.optional()
     }
 
-    /// Registers the approval requests.
-    pub fn register_approvals(&self, provider: Arc<dyn Approvals>) {
-        self.entries().approvals = Some(provider);
-    }
-
-    /// The approval requests, if this process provides that.
+    /// The approval requests, if this process can start them.
     pub fn approvals(&self) -> Option<Arc<dyn Approvals>> {
-        self.entries().approvals.clone()
+        self.ports.optional()
     }
 
-    /// Registers the hosted agents.
-    pub fn register_hosted_agents(&self, provider: Arc<dyn HostedAgents>) {
-        self.entries().hosted_agents = Some(provider);
-    }
-
-    /// The hosted agents, if this process provides that.
+    /// The agents, if this process hosts them.
     pub fn hosted_agents(&self) -> Option<Arc<dyn HostedAgents>> {
-        self.entries().hosted_agents.clone()
-    }
-
-    /// Registers the finality of EVM chains.
-    pub fn register_evm_finality(&self, provider: Arc<dyn EvmFinality>) {
-        self.entries().evm_finality = Some(provider);
+        self.ports.optional()
     }
 
     /// Why the EVM log at the start of a path is not final. Check for a retraction afterwards.
@@ -176,7 +145,7 @@ impl Automation {
     /// # Errors
     /// The store failed.
     pub async fn unfinalized_cause(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
-        let finality = self.entries().evm_finality.clone();
+        let finality = self.ports.optional::<dyn EvmFinality>();
         if let Some((first, finality)) = path.first().zip(finality)
             && first.envelope.stream.tenant_id == public_tenant()
             // The block that a retraction names never becomes final.
@@ -207,11 +176,6 @@ impl Automation {
     /// The roles whose work this process cannot read.
     pub fn remote_work(&self) -> Vec<String> {
         self.entries().remote_work.clone()
-    }
-
-    /// Registers the index of deliveries.
-    pub fn register_deliveries(&self, index: Arc<dyn DeliveryIndex>) {
-        self.entries().deliveries = Some(index);
     }
 
     /// Registers a subsystem that keeps copies of payloads.
@@ -259,12 +223,12 @@ impl Automation {
 
     /// The index of deliveries, if this build has them.
     pub fn deliveries(&self) -> Option<Arc<dyn DeliveryIndex>> {
-        self.entries().deliveries.clone()
+        self.ports.optional()
     }
 
     /// The provider of subscriptions, if this build has one.
     pub fn subscriptions(&self) -> Option<Arc<dyn Subscriptions>> {
-        self.entries().subscriptions.clone()
+        self.ports.optional()
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
@@ -281,5 +245,6 @@ impl fmt::Debug for Automation {
 impl Drop for RegistryGuard {
     fn drop(&mut self) {
         *self.0.entries() = Entries::default();
+        self.0.ports.clear();
     }
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_causation::{ActionKind, Automation};
+use bowline_causation::ActionKind;
 use bowline_http::openapi::Fragment;
 use bowline_part::{
-    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part,
-    PartError, PartTasks, Role,
+    ArchiveError, Archived, BackupFiles, Built, CheckName, Dependencies, FactSource, Fault, KeyFileError,
+    Look, Part, PartError, PartTasks, Role,
 };
 use bowline_runtime::{Checked, compute};
 use bowline_store::{Snapshot, StoreError};
@@ -124,60 +124,12 @@ impl Part for ChainPart {
         audit::faults(snapshot, of, limit).await
     }
 
-    fn has_files(&self) -> bool {
-        true
-    }
-
-    fn unarchived_files(&self) -> &'static [&'static str] {
-        if archive::has_genesis(&self.dir) { &[STATE.name] } else { &[] }
-    }
-
-    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
-        let (open, dir, folder) = (self.open.get().cloned(), self.dir.clone(), folder.to_owned());
-        let copied = compute(move || archive::copy(open.as_ref(), &dir, &folder)).await;
-        Ok(match copied.map_err(archive_error)?.map_err(archive_error)? {
-            true => Archived::Copied,
-            false if self.config.id.is_none() => Archived::Unused,
-            false => Archived::Absent(
-                "its files are not in this data folder; back up the data folder of the process that runs it"
-                    .to_owned(),
-            ),
-        })
-    }
-
-    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
-        let folder = folder.to_owned();
-        compute(move || archive::faults(&folder).into_iter().take(limit).collect())
-            .await
-            .map_err(archive_error)
-    }
-
-    async fn missing_from_backup(
-        &self,
-        snapshot: &mut dyn Snapshot,
-        folder: &Path,
-    ) -> Result<Vec<Fault>, StoreError> {
-        let folder = folder.to_owned();
-        let state = compute(move || archive::state_header(&folder)).await;
-        let problems = match state.map_err(|error| StoreError::Internal(error.to_string()))? {
-            Ok(header) => audit::start_problems(snapshot, header.as_ref()).await?,
-            Err(error) => vec![error.to_string()],
-        };
-        Ok(problems
-            .into_iter()
-            .map(|found| archive::fault(STATE.name, "a state from which the chain can start", found))
-            .collect())
+    fn backup_files(&self) -> Option<&dyn BackupFiles> {
+        Some(self)
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let without = |state: ChainRoutes| Built {
             routes: Some(Router::from(routes()).with_state(state)),
             ..Built::default()
@@ -231,6 +183,50 @@ impl Part for ChainPart {
             }),
             ..Built::default()
         })
+    }
+}
+
+#[async_trait]
+impl BackupFiles for ChainPart {
+    fn unarchived_files(&self) -> &'static [&'static str] {
+        if archive::has_genesis(&self.dir) { &[STATE.name] } else { &[] }
+    }
+
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        let (open, dir, folder) = (self.open.get().cloned(), self.dir.clone(), folder.to_owned());
+        let copied = compute(move || archive::copy(open.as_ref(), &dir, &folder)).await;
+        Ok(match copied.map_err(archive_error)?.map_err(archive_error)? {
+            true => Archived::Copied,
+            false if self.config.id.is_none() => Archived::Unused,
+            false => Archived::Absent(
+                "its files are not in this data folder; back up the data folder of the process that runs it"
+                    .to_owned(),
+            ),
+        })
+    }
+
+    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
+        let folder = folder.to_owned();
+        compute(move || archive::faults(&folder).into_iter().take(limit).collect())
+            .await
+            .map_err(archive_error)
+    }
+
+    async fn missing_from_backup(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        folder: &Path,
+    ) -> Result<Vec<Fault>, StoreError> {
+        let folder = folder.to_owned();
+        let state = compute(move || archive::state_header(&folder)).await;
+        let problems = match state.map_err(|error| StoreError::Internal(error.to_string()))? {
+            Ok(header) => audit::start_problems(snapshot, header.as_ref()).await?,
+            Err(error) => vec![error.to_string()],
+        };
+        Ok(problems
+            .into_iter()
+            .map(|found| archive::fault(STATE.name, "a state from which the chain can start", found))
+            .collect())
     }
 }
 

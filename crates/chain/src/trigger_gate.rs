@@ -19,7 +19,7 @@ struct StoredFinality {
 pub(crate) fn register(config: &Config, automation: &Automation) {
     if let Some(chain) = config.id.clone().filter(|_| config.min_followers > 0) {
         let store = Arc::clone(&automation.journal().line().store);
-        automation.register_finality(Arc::new(StoredFinality { store, chain }));
+        automation.ports().provide::<dyn Finality>(Arc::new(StoredFinality { store, chain }));
     }
 }
 

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bowline_cluster::{Cluster, ClusterNode, Expected, Standing, Workload};
-use bowline_part::Offer;
+use bowline_cluster::{Cluster, Expected, Standing, Workload};
 use bowline_runtime::{MetricsHandle, Shutdown};
 use bowline_types::{Secret, StoreId, TenantId};
 use serde::de::DeserializeOwned;
@@ -27,8 +26,6 @@ pub(crate) const ORGANIZATION: &str = "organization";
 /// What a clustered node gives its coordinator.
 #[derive(Debug, Clone)]
 pub struct Membership {
-    /// The cluster, once the agents have opened it.
-    pub node: Offer<ClusterNode>,
     /// Work that needs the node's schema or object store.
     pub services: Arc<dyn NodeServices>,
     /// This node's admin key.

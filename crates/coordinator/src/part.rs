@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use axum::Router;
 use bowline_cluster::{ClusterNode, Standing};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
-    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Look, Part, PartError,
+    ArchiveError, Archived, BackupFiles, Built, CheckName, Dependencies, FactSource, Look, Part, PartError,
     PendingArchive, Role,
 };
 use bowline_runtime::{Checked, Tasks};
@@ -56,7 +56,8 @@ impl CoordinatorPart {
 
     fn open(&self, dependencies: &Dependencies<'_>) -> Result<Option<Arc<Member>>, PartError> {
         let Some(host) = self.membership.clone() else { return Ok(None) };
-        let ClusterNode { cluster, workload } = host.node.take()?;
+        let node = dependencies.automation.ports().resolve::<ClusterNode>(NAME)?;
+        let ClusterNode { cluster, workload } = ClusterNode::clone(&node);
         let member = Member {
             cluster,
             workload,
@@ -107,28 +108,8 @@ impl Part for CoordinatorPart {
         bowline_part::run(CHECKS, &status.map(|status| status.data), look)
     }
 
-    fn has_files(&self) -> bool {
-        true
-    }
-
-    fn shares_cut(&self) -> bool {
-        true
-    }
-
-    async fn begin_archive<'p>(&'p self, folder: PathBuf) -> Result<PendingArchive<'p>, ArchiveError> {
-        let member = self.member.get().map(Arc::as_ref);
-        let tickets = match member {
-            Some(member) => member.begin_line_copies().await,
-            None => HashMap::new(),
-        };
-        let copy = Box::pin(async move {
-            match backup::archive(&self.data, member, &tickets, &folder).await {
-                Ok(true) => Ok(Archived::Copied),
-                Ok(false) => Ok(Archived::Unused),
-                Err(error) => Err(ArchiveError(error.to_string())),
-            }
-        });
-        Ok(PendingArchive { resume: None, copy })
+    fn backup_files(&self) -> Option<&dyn BackupFiles> {
+        Some(self)
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
@@ -169,6 +150,33 @@ impl Part for CoordinatorPart {
             start: Box::new(move |tasks| start(member, &tasks.followers)),
             ..Built::default()
         })
+    }
+}
+
+#[async_trait]
+impl BackupFiles for CoordinatorPart {
+    fn shares_cut(&self) -> bool {
+        true
+    }
+
+    async fn begin_archive<'p>(&'p self, folder: PathBuf) -> Result<PendingArchive<'p>, ArchiveError> {
+        let member = self.member.get().map(Arc::as_ref);
+        let tickets = match member {
+            Some(member) => member.begin_line_copies().await,
+            None => HashMap::new(),
+        };
+        let copy = Box::pin(async move {
+            match backup::archive(&self.data, member, &tickets, &folder).await {
+                Ok(true) => Ok(Archived::Copied),
+                Ok(false) => Ok(Archived::Unused),
+                Err(error) => Err(ArchiveError(error.to_string())),
+            }
+        });
+        Ok(PendingArchive { resume: None, copy })
+    }
+
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        self.begin_archive(folder.to_owned()).await?.copy.await
     }
 }
 

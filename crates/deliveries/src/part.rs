@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_causation::Automation;
+use bowline_causation::DeliveryIndex;
 use bowline_part::{
-    Built, CheckName, Dependencies, Fault, Look, Neighbour, Offer, Part, PartError, PartTasks, Role,
-    TraceKeeper,
+    Built, CheckName, Dependencies, Fault, Look, Neighbour, Part, PartError, PartTasks, Role, TraceKeeper,
 };
 use bowline_runtime::{Checked, Clock, Fact, TraceContext, parse_secrets_key};
 use bowline_store::{
@@ -57,7 +56,7 @@ pub struct OwnersOf {
 /// Counts owners in a database.
 pub type CountOwners = for<'a> fn(&'a dyn Diagnostics) -> BoxFuture<'a, Result<u64, StoreError>>;
 
-/// The handles that deliveries offer to other parts.
+/// The port through which other parts reach deliveries.
 #[derive(Debug, Clone)]
 pub struct DeliveryHandles {
     /// The deliveries, with the rules of actions.
@@ -81,7 +80,6 @@ pub struct DeliverySettings {
 pub struct DeliveryPart {
     settings: DeliverySettings,
     owners: Vec<OwnersOf>,
-    offer: Offer<DeliveryHandles>,
     /// Carries deliveries in the place of the network; none in a node that serves.
     transport: Option<Arc<dyn Transport>>,
 }
@@ -95,18 +93,13 @@ impl fmt::Debug for DeliveryPart {
 impl DeliveryPart {
     /// Deliveries by these settings, of the jobs of these owners.
     pub fn new(settings: DeliverySettings, owners: Vec<OwnersOf>) -> Self {
-        Self { settings, owners, offer: Offer::of(NAME), transport: None }
+        Self { settings, owners, transport: None }
     }
 
     /// The same over another transport than the network, if there is one.
     #[must_use]
     pub fn over(self, transport: Option<Arc<dyn Transport>>) -> Self {
         Self { transport, ..self }
-    }
-
-    /// Its handles, for parts that are built after it.
-    pub fn offer(&self) -> Offer<DeliveryHandles> {
-        self.offer.clone()
     }
 
     /// The key under which secrets are kept: as configured, else from the data folder, else made and kept there.
@@ -216,14 +209,7 @@ impl Part for DeliveryPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let line = &dependencies.line;
         let redis = self.redis().await?;
         let deliveries = Deliveries::build_rotating(
@@ -238,12 +224,14 @@ impl Part for DeliveryPart {
                 instance: dependencies.instance.clone(),
             },
             &line.secrets_keys,
+            Some(automation.clone()),
         )
         .map_err(PartError::Setting)?;
-        deliveries.0.automation.get_or_init(|| automation.clone());
-        automation.register_deliveries(Arc::new(DeliveryChapters::new(&line.store)));
+        automation.ports().provide::<dyn DeliveryIndex>(Arc::new(DeliveryChapters::new(&line.store)));
         automation.register_eraser(Arc::new(JobEraser { line: line.clone(), redis: redis.clone() }));
-        self.offer.give(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() });
+        automation
+            .ports()
+            .provide(Arc::new(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() }));
         let traces = Traces { engine: line.store.engine(), clock: Arc::clone(&line.clock) };
         let neighbours = redis.into_iter().map(|redis| Arc::new(Redis(redis)) as Arc<dyn Neighbour>);
         let hosted = dependencies.store_is_shared.then(|| deliveries.clone());

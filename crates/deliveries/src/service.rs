@@ -4,14 +4,15 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
-use bowline_causation::{ActionKind, Automation};
+use bowline_causation::calls::Calls;
+use bowline_causation::{ActionKind, Automation, Port};
 use bowline_runtime::{Clock, RotatingKey, SecretsKeys, Tasks};
 use bowline_store::{Engine, LineStore};
 
 use crate::actions::Actions;
-use crate::dispatch::{AGENT_CALL, Dispatcher};
+use crate::dispatch::{AGENT_CALL, CALL_OWNER, Dispatcher};
 use crate::guard::Transport;
 use crate::tables::JobStore;
 use crate::{ActionRules, Config, JobOwners, OwnerKind, RedisQueue, metrics, tables, workers};
@@ -50,9 +51,10 @@ pub(crate) struct DeliveryContext {
     pub(crate) owners: HashMap<OwnerKind, Arc<dyn JobOwners>>,
     pub(crate) instance: String,
     pub(crate) actions: Arc<Actions>,
-    /// Set when the deliveries are part of a node.
-    pub(crate) automation: OnceLock<Automation>,
-    pub(crate) dispatcher: OnceLock<Weak<dyn Dispatcher>>,
+    /// Present if the deliveries are part of a node.
+    pub(crate) automation: Option<Automation>,
+    /// Present if named actions are among the owners.
+    pub(crate) dispatcher: Option<Port<dyn Dispatcher>>,
     /// Set in a process without the worker role: the only action types that it claims.
     pub(crate) hosted_types: OnceLock<Vec<&'static str>>,
 }
@@ -79,15 +81,16 @@ impl Deliveries {
         config: &Config,
         dependencies: Dependencies,
     ) -> Result<Self, String> {
-        Self::build_rotating(transport, config, dependencies, &SecretsKeys::default())
+        Self::build_rotating(transport, config, dependencies, &SecretsKeys::default(), None)
     }
 
-    /// The same with a secrets key that follows the node's rotations.
+    /// The same within a node, with a secrets key that follows its rotations.
     pub(crate) fn build_rotating(
         transport: Option<Arc<dyn Transport>>,
         config: &Config,
         dependencies: Dependencies,
         generations: &SecretsKeys,
+        automation: Option<Automation>,
     ) -> Result<Self, String> {
         let problems = config.problems();
         if !problems.is_empty() {
@@ -102,6 +105,14 @@ impl Deliveries {
                 return Err(format!("two parts of this node own jobs of the kind {kind}"));
             }
         }
+        let mut dispatcher = None;
+        if let Some(automation) = &automation
+            && owners.contains_key(&CALL_OWNER)
+        {
+            dispatcher = Some(automation.ports().require("deliveries"));
+            // It knows whether a trigger may call a contract without a named action.
+            automation.ports().require::<dyn Calls>("deliveries");
+        }
         let secrets_key = generations.derive(secrets_key, std::convert::identity);
         let actions = Arc::new(Actions::new(config, secrets_key, &store, &clock, transport)?);
         let (config, engine) = (config.clone(), store.engine());
@@ -115,15 +126,10 @@ impl Deliveries {
             owners,
             instance,
             actions,
-            automation: OnceLock::new(),
-            dispatcher: OnceLock::new(),
+            automation,
+            dispatcher,
             hosted_types: OnceLock::new(),
         })))
-    }
-
-    /// Sets the dispatcher of calls. Their jobs wait while there is none.
-    pub fn set_dispatcher(&self, dispatcher: Weak<dyn Dispatcher>) {
-        self.0.dispatcher.get_or_init(|| dispatcher);
     }
 
     /// The rules of actions, for subsystems whose users write actions.
@@ -148,7 +154,7 @@ impl Deliveries {
 
     /// Starts workers only for the actions that need this process's agents or chain, which no separate worker can perform.
     pub(crate) fn spawn_hosted_workers(&self, tasks: &Tasks) {
-        let Some(automation) = self.0.automation.get() else { return };
+        let Some(automation) = &self.0.automation else { return };
         let kinds = [ActionKind::SendToAgent, ActionKind::CallContract].into_iter();
         let mut types: Vec<_> =
             kinds.filter(|kind| automation.supports(*kind)).map(ActionKind::as_str).collect();

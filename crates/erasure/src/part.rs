@@ -7,9 +7,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use bowline_archive::Archiver;
-use bowline_causation::Automation;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, CheckName, Dependencies, Look, Offer, Part, PartError};
+use bowline_part::{Built, CheckName, Dependencies, Look, Part, PartError};
 use bowline_runtime::{Check, Checked, Fact, Finding};
 use bowline_store::continuity::CarriedTable;
 
@@ -31,13 +30,12 @@ const CHECKS: &[Check<Fact<ErasureHealth>>] =
 #[derive(Debug)]
 pub struct ErasurePart {
     config: Config,
-    archiver: Offer<Arc<Archiver>>,
 }
 
 impl ErasurePart {
-    /// Erasure that rewrites this archive's files.
-    pub fn new(config: Config, archiver: Offer<Arc<Archiver>>) -> Self {
-        Self { config, archiver }
+    /// Erasure by these settings.
+    pub fn new(config: Config) -> Self {
+        Self { config }
     }
 }
 
@@ -73,12 +71,9 @@ impl Part for ErasurePart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
-        let reconciler =
-            Arc::new(Reconciler::new(automation.clone(), self.archiver.take()?, self.config.clone()));
+        let automation = &dependencies.automation;
+        let archiver = automation.ports().resolve::<Archiver>(NAME)?;
+        let reconciler = Arc::new(Reconciler::new(automation.clone(), archiver, self.config.clone()));
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(Arc::clone(&reconciler))),
             carry_over: Some(Arc::new(ErasureCarrier(Arc::clone(&reconciler)))),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_causation::Automation;
+use bowline_causation::calls::EvmFinality;
 use bowline_http::openapi::Fragment;
 use bowline_part::{
     Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part, PartError, PartTasks, Role,
@@ -107,14 +107,7 @@ impl Part for IndexerPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let (line, runs_here) = (&dependencies.line, dependencies.runs_here);
         let seed = dependencies.keys.key(KEY_FILE)?;
         let key = SecretKey::parse_hex(seed.reveal())
@@ -126,7 +119,7 @@ impl Part for IndexerPart {
             key: Arc::new(key),
         };
         let (mut service, indexer) = Service::build(&self.config, needs).map_err(PartError::Setting)?;
-        automation.register_evm_finality(Arc::new(indexer.clone()));
+        automation.ports().provide::<dyn EvmFinality>(Arc::new(indexer.clone()));
         service.use_signer(&line.shared_signer);
         let status = match self.config.status_address.filter(|_| runs_here) {
             Some(address) => Some(StatusListener::bind(address, indexer.clone()).await?),

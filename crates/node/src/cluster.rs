@@ -11,7 +11,6 @@ use bowline_coordinator::hosting::{self, Hosting};
 use bowline_coordinator::{
     CoordinatorPart, Error, EventLog, Membership, NodeServices, Settings, UpgradeConfig,
 };
-use bowline_part::Offer;
 use bowline_runtime::Shutdown;
 use bowline_store::{Engine, PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, copy_sqlite};
 use bowline_types::Secret;
@@ -54,7 +53,6 @@ pub(crate) async fn prepare(
     config.agents.enabled = true;
     hosting::bind(&config.cluster, &config.data, engine, &mut settings).await?;
     let mut membership = Membership {
-        node: Offer::of("agents"),
         services: Arc::new(Services {
             url: config.store.url.clone(),
             database: DataFolder::database_in(&config.data),
@@ -81,9 +79,7 @@ pub(crate) fn parts(
 ) -> (CoordinatorPart, AgentPart) {
     let agents = AgentPart::new(config.agents.clone(), config.data.join("agents"));
     let (agents, membership) = match member {
-        Some((settings, membership)) => {
-            (agents.clustered(settings, membership.node.clone()), Some(membership))
-        }
+        Some((settings, membership)) => (agents.clustered(settings), Some(membership)),
         None => (agents, None),
     };
     let coordinator = CoordinatorPart::new(config.cluster.clone(), config.data.clone(), membership);

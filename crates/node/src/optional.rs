@@ -197,7 +197,7 @@ mod tests {
             let registered: Vec<i64> = part.migrations().iter().map(|migration| migration.version).collect();
             assert_eq!(registered, known.migrations, "{}: fill in its migrations here", known.name);
             assert_eq!(part.key_files(), known.key_files, "{}", known.name);
-            assert_eq!(part.has_files(), known.has_files, "{}", known.name);
+            assert_eq!(part.backup_files().is_some(), known.has_files, "{}", known.name);
             let own = Some(part.role()).filter(|role| *role != Role::GATEWAY);
             assert_eq!(own, known.role, "{}", known.name);
         }

@@ -2,7 +2,7 @@
 //!
 //! Settings, schema, roles, routes, audit, backup and the doctor walk this list. A new subsystem
 //! gets a line here. The order is that of an event's life; a part is built after those that stand behind it, so that it
-//! may take their handles.
+//! can resolve their ports.
 
 use std::sync::OnceLock;
 
@@ -59,8 +59,7 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
     #[cfg(feature = "approvals")]
     let approvals = approvals(config);
     #[cfg(all(feature = "approvals", feature = "triggers"))]
-    let approvals = approvals.telling(deliveries.offer());
-    let archive = archive(config);
+    let approvals = approvals.with_deliveries();
     Vec::from([
         #[cfg(feature = "approvals")]
         boxed(approvals),
@@ -79,22 +78,18 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         #[cfg(feature = "anchor")]
         boxed(bowline_anchor::AnchorPart::new(config.anchor.clone())),
         #[cfg(feature = "triggers")]
-        boxed(bowline_actions::ActionsPart::new(deliveries.offer())),
+        boxed(bowline_actions::ActionsPart),
         #[cfg(feature = "triggers")]
         boxed(bowline_inbound::InboundPart::new(config.triggers.secrets_key.clone())),
         #[cfg(feature = "triggers")]
         boxed(bowline_indexer::IndexerPart::new(config.indexer.clone())),
         #[cfg(feature = "triggers")]
-        boxed(bowline_triggers::TriggerPart::new(
-            config.triggers.clone(),
-            config.indexer.event_types(),
-            deliveries.offer(),
-        )),
+        boxed(bowline_triggers::TriggerPart::new(config.triggers.clone(), config.indexer.event_types())),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
         boxed(checkpoints(config)),
-        boxed(bowline_erasure::ErasurePart::new(config.erasure.clone(), archive.offer())),
-        boxed(archive),
+        boxed(bowline_erasure::ErasurePart::new(config.erasure.clone())),
+        boxed(archive(config)),
     ])
 }
 

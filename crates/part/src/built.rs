@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
+use bowline_causation::{Automation, PortError};
 use bowline_http::{ApiError, KeyRegistry};
 use bowline_line::explain::ChapterSource;
 use bowline_runtime::{MetricsHandle, Tasks, TraceContext};
@@ -21,6 +22,8 @@ use serde_json::Value;
 pub struct Dependencies<'n> {
     /// The line: store, clock, signer, reader.
     pub line: bowline_line::Handle,
+    /// The ports and native actions of this process.
+    pub automation: Automation,
     /// Keys that are kept in the data folder.
     pub keys: &'n dyn KeyFiles,
     /// Whether the part's role is one of this process.
@@ -70,12 +73,9 @@ pub enum PartError {
     /// A listener's address can't be bound.
     #[error(transparent)]
     Listen(#[from] bowline_http::Error),
-    /// It needs the handle of a part that is not built yet, which is a defect of the node's list.
-    #[error("a subsystem was initialized before {giver}, which it depends on")]
-    NotBuilt {
-        /// The part that was to be built first.
-        giver: &'static str,
-    },
+    /// It needs a port that no part provides.
+    #[error(transparent)]
+    Port(#[from] PortError),
 }
 
 /// Where a part's tasks run: the two groups end one after the other when the node stops.

@@ -2,29 +2,26 @@
 //!
 //! A part is first a description with its settings: problems, migrations, routes without a state, checks, what an audit
 //! looks for. [`Part::build`] makes it a [`Built`]: tasks that may run, routes that answer, figures. The node holds a
-//! list of parts and walks it; it knows none of them by more than that. Parts that need each other's handles get them
-//! through an [`Offer`], which the node passes along when it writes the list. This crate refuses to know any subsystem.
+//! list of parts and walks it; it knows none of them by more than that. Parts reach each other through the ports of
+//! [`Dependencies::automation`]. This crate knows no subsystem.
 
 mod archive;
 mod built;
 mod carry;
 mod fault;
 mod look;
-mod offer;
 mod role;
 
 use std::fmt::Debug;
-use std::path::Path;
 
 use async_trait::async_trait;
-use bowline_causation::{Automation, RegistryGuard};
 use bowline_http::openapi::Fragment;
 use bowline_runtime::Checked;
 use bowline_store::continuity::CarriedTable;
 use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError};
 use bowline_types::{StoreId, StreamId};
 
-pub use archive::{ArchiveError, Archived, PendingArchive};
+pub use archive::{ArchiveError, Archived, BackupFiles, PendingArchive};
 pub use built::{
     Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, RouteGuard,
     Start, StoreFigures, TraceKeeper,
@@ -32,7 +29,6 @@ pub use built::{
 pub use carry::CarryOver;
 pub use fault::Fault;
 pub use look::{Answers, CheckName, Examiner, Look, names, run};
-pub use offer::Offer;
 pub use role::Role;
 
 /// A subsystem with its settings, not yet put together.
@@ -117,92 +113,14 @@ pub trait Part: Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether it keeps files that can't be made again from the store, in the folder of its name in the data folder.
-    /// Backups include them.
-    fn has_files(&self) -> bool {
-        false
-    }
-
-    /// Files in its folder that a backup currently omits, and that therefore need no free space for a copy.
-    fn unarchived_files(&self) -> &'static [&'static str] {
-        &[]
-    }
-
-    /// Copies those files into `folder`, which is empty. The copy MUST show one moment, although the part goes on
-    /// working. In the process that runs the part, it copies its open files; in any other process, no process has them
-    /// open.
-    ///
-    /// # Errors
-    /// The files can't be read, or the copy can't be written. The contents of `folder` are of no use then.
-    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
-        let _ = folder;
-        Ok(Archived::Absent("it keeps no files".to_owned()))
-    }
-
-    /// Whether its files must show the same moment as the store. Other parts are copied before the store.
-    fn shares_cut(&self) -> bool {
-        false
-    }
-
-    /// Replaces [`Self::archive`] for a part that [shares the cut](Self::shares_cut). It MUST fix the copy's moment in a time
-    /// that does not depend on the store's size. The store's snapshot opens before the part resumes.
-    ///
-    /// # Errors
-    /// As [`Self::archive`].
-    async fn begin_archive<'p>(
-        &'p self,
-        folder: std::path::PathBuf,
-    ) -> Result<PendingArchive<'p>, ArchiveError> {
-        Ok(PendingArchive { resume: None, copy: Box::pin(async move { self.archive(&folder).await }) })
-    }
-
-    /// Faults in such a copy, `limit` at most. The check may change the files, but not the records in them.
-    ///
-    /// # Errors
-    /// The folder can't be read at all.
-    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
-        let _ = (folder, limit);
-        Ok(Vec::new())
-    }
-
-    /// What the part lacks to start from a backup alone. `folder` has its files, and does not exist if the backup has none.
-    ///
-    /// # Errors
-    /// The store can't be read.
-    async fn missing_from_backup(
-        &self,
-        snapshot: &mut dyn Snapshot,
-        folder: &Path,
-    ) -> Result<Vec<Fault>, StoreError> {
-        let _ = (snapshot, folder);
-        Ok(Vec::new())
+    /// Its files that cannot be rebuilt from the store, which are in the folder of its name in the data folder.
+    fn backup_files(&self) -> Option<&dyn BackupFiles> {
+        None
     }
 
     /// Puts it together, names and zeroes its metrics, and binds listeners of its own. Nothing runs yet.
     ///
     /// # Errors
-    /// Settings that can't be taken, a key that can't be had, an address that can't be bound.
+    /// Settings that can't be taken, a key that can't be had, an address that can't be bound, a missing port.
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError>;
-
-    /// Builds it within a node. A part that offers or requests native actions overrides this.
-    ///
-    /// # Errors
-    /// As [`Self::build`].
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
-        let _ = automation;
-        self.build(dependencies).await
-    }
-}
-
-/// [`Part::build`] for a part that overrides [`Part::build_with`]: it can reach no other part's actions.
-///
-/// # Errors
-/// As [`Part::build`].
-pub async fn build_alone(part: &dyn Part, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-    let registry = RegistryGuard(Automation::new(dependencies.line.clone()));
-    part.build_with(dependencies, &registry.0).await
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::{Extension, Router};
-use bowline_causation::{ActionKind, Automation, names};
+use bowline_causation::{ActionKind, names};
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, Dependencies, Part, PartError, build_alone};
+use bowline_part::{Built, Dependencies, Part, PartError};
 use bowline_types::{Limits, StoreId};
 
 use crate::append_event::AppendEvent;
@@ -45,10 +45,7 @@ impl Part for StoriesPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        build_alone(self, dependencies).await
-    }
-
-    async fn build_with(&self, _: &Dependencies<'_>, automation: &Automation) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let handler =
             AppendEvent { journal: automation.journal().clone(), payload_bytes_max: self.payload_bytes_max };
         automation.register(ActionKind::AppendEvent, Arc::new(handler));

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use bowline_causation::Automation;
+use bowline_causation::Subscriptions;
 use bowline_deliveries::tables::{JobStore, QueueFacts};
 use bowline_deliveries::{Deliveries, DeliveryHandles, OwnersOf};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
-    Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks, Role,
+    Built, CheckName, Dependencies, FactSource, Fault, Look, Part, PartError, PartTasks, Role,
 };
 use bowline_runtime::{Checked, Clock, Fact, MetricsHandle};
 use bowline_store::{Diagnostics, EncodedColumn, LineStore, Migration, Snapshot, StoreError, is_json};
@@ -42,18 +42,13 @@ const ROLE: Role = Role { word: "triggers", application_name: "event-processor" 
 pub struct TriggerPart {
     config: Config,
     followed: Arc<BTreeMap<String, BTreeSet<String>>>,
-    deliveries: Offer<DeliveryHandles>,
 }
 
 impl TriggerPart {
-    /// Triggers by these settings, whose jobs those deliveries carry out. They may give as their registry what is
+    /// Triggers by these settings. They may give as their registry what is
     /// followed of EVM chains, whose events have these types.
-    pub fn new(
-        config: Config,
-        followed: BTreeMap<String, BTreeSet<String>>,
-        deliveries: Offer<DeliveryHandles>,
-    ) -> Self {
-        Self { config, followed: Arc::new(followed), deliveries }
+    pub fn new(config: Config, followed: BTreeMap<String, BTreeSet<String>>) -> Self {
+        Self { config, followed: Arc::new(followed) }
     }
 
     /// The triggers of a store, as owners of jobs.
@@ -166,16 +161,10 @@ impl Part for TriggerPart {
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
-        bowline_part::build_alone(self, dependencies).await
-    }
-
-    async fn build_with(
-        &self,
-        dependencies: &Dependencies<'_>,
-        automation: &Automation,
-    ) -> Result<Built, PartError> {
+        let automation = &dependencies.automation;
         let line = &dependencies.line;
-        let DeliveryHandles { deliveries, redis } = self.deliveries.take()?;
+        let handles = automation.ports().resolve::<DeliveryHandles>(NAME)?;
+        let DeliveryHandles { deliveries, redis } = DeliveryHandles::clone(&handles);
         let (mut service, triggers) = Service::build(
             &self.config,
             crate::Dependencies {
@@ -211,7 +200,7 @@ impl Part for TriggerPart {
             }
             false => None,
         };
-        automation.register_subscriptions(Arc::new(triggers.clone()));
+        automation.ports().provide::<dyn Subscriptions>(Arc::new(triggers.clone()));
         let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
         let journal = automation.journal().clone();
         service.journal = Some(journal.clone());

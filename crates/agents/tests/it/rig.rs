@@ -99,8 +99,11 @@ impl Site {
         };
         let part = AgentPart::new(config, self.folder.path().join("agents"));
         assert_eq!(part.problems(), Vec::<String>::new());
+        let registry =
+            bowline_causation::RegistryGuard(bowline_causation::Automation::new(self.line.clone()));
         let dependencies = Dependencies {
             line: self.line.clone(),
+            automation: registry.0.clone(),
             keys: &Keys,
             runs_here: true,
             store_is_shared: false,
@@ -108,6 +111,7 @@ impl Site {
             metrics: install_metrics(part.metrics_read()).unwrap(),
         };
         let built = part.build(&dependencies).await.unwrap();
+        drop(registry);
         let tasks =
             PartTasks { followers: Tasks::new(Shutdown::new()), servants: Tasks::new(Shutdown::new()) };
         (built.start)(&tasks);

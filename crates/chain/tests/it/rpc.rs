@@ -55,8 +55,11 @@ impl Node {
         let config = Config { rpc_address: Some(rpc), api_address: Some(api), ..config(changes) };
         let part = ChainPart::new(config, site.chain_dir().join("chain"));
         assert_eq!(part.problems(), Vec::<String>::new());
+        let line = line(&site.store, Arc::clone(&site.clock));
+        let registry = bowline_causation::RegistryGuard(bowline_causation::Automation::new(line.clone()));
         let dependencies = Dependencies {
-            line: line(&site.store, Arc::clone(&site.clock)),
+            line,
+            automation: registry.0.clone(),
             keys: &Keys(site.key),
             runs_here: true,
             store_is_shared: false,
@@ -64,6 +67,7 @@ impl Node {
             metrics: install_metrics(part.metrics_read()).unwrap(),
         };
         let built = part.build(&dependencies).await.unwrap();
+        drop(registry);
         let tasks =
             PartTasks { followers: Tasks::new(Shutdown::new()), servants: Tasks::new(Shutdown::new()) };
         (built.start)(&tasks);

@@ -26,7 +26,7 @@ pub(crate) fn start_failed(error: Error) -> Failure {
             "choose another address with --port or --host (the variables PORT, HOST and SERVER_HOST set it, too), or stop the \
              process that listens there"
         }
-        Error::Telemetry(_) | Error::Order { .. } | Error::Task(_) => "see the log output above",
+        Error::Telemetry(_) | Error::Port(_) | Error::Task(_) => "see the log output above",
     };
     Failure::usage(error.to_string()).next(next)
 }

@@ -3,7 +3,7 @@
 //! The call's end is recorded before the job's, so a crash in between repeats nothing. Responses go only to the
 //! call, where an erasure finds them.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_causation::calls::{CallProblem, CallState};
@@ -32,8 +32,11 @@ impl CallAttempt {
     /// Asks for the permit. Without one, returns how the claim ends.
     pub(super) async fn begin(context: &DeliveryContext, job: &ClaimedJob) -> Result<Self, Box<Conclusion>> {
         let postpone = |wait| Box::new(give_back(job, wait, ReturnReason::Busy, context.clock.now()));
-        let dispatcher =
-            context.dispatcher.get().and_then(Weak::upgrade).ok_or_else(|| postpone(BUSY_PAUSE))?;
+        let dispatcher = context
+            .dispatcher
+            .as_ref()
+            .and_then(|port| port.get().ok())
+            .ok_or_else(|| postpone(BUSY_PAUSE))?;
         match dispatcher.begin(job).await {
             Ok(Dispatch::Send(permit)) => Ok(Self { dispatcher, permit }),
             Ok(Dispatch::Wait(wait, CallProblem { code, message })) => {
@@ -84,7 +87,7 @@ impl CallAttempt {
     async fn send(&self, context: &DeliveryContext, job: &ClaimedJob, action: &Action) -> Outcome {
         let input = AttemptInput::of_call(job, self.permit.arguments.clone(), context.clock.now());
         let Some(native) = action.kind.native() else { return context.actions.deliver(action, &input).await };
-        let Some(automation) = context.automation.get() else {
+        let Some(automation) = context.automation.as_ref() else {
             return ActionError::Interrupted(native.kind.unsupported()).into();
         };
         let arguments = match native.arguments(&context.actions.renderer, &input).await {

@@ -24,7 +24,8 @@ pub(super) struct CausalAttempt<'a> {
 
 /// Why this process must leave an action's jobs to other workers.
 pub(super) fn unavailable(context: &DeliveryContext, job: &JobRecord, action: &Action) -> Option<Failure> {
-    if job.action_type == AGENT_CALL && context.automation.get().and_then(Automation::hosted_agents).is_none()
+    if job.action_type == AGENT_CALL
+        && context.automation.as_ref().and_then(Automation::hosted_agents).is_none()
     {
         return Some(Failure::of_action(
             FailureCode::ActionUnavailable,
@@ -32,13 +33,13 @@ pub(super) fn unavailable(context: &DeliveryContext, job: &JobRecord, action: &A
         ));
     }
     let kind = action.kind.native()?.kind;
-    let is_supported = context.automation.get().is_some_and(|automation| automation.supports(kind));
+    let is_supported = context.automation.as_ref().is_some_and(|automation| automation.supports(kind));
     (!is_supported).then(|| Failure::of_action(FailureCode::ActionUnavailable, kind.unsupported()))
 }
 
 /// Whether this process must leave an action's jobs to other workers for now, as in a cluster's minority.
 pub(super) fn is_paused(context: &DeliveryContext, action: &Action) -> bool {
-    let native = action.kind.native().zip(context.automation.get());
+    let native = action.kind.native().zip(context.automation.as_ref());
     native.is_some_and(|(native, automation)| automation.is_paused(native.kind))
 }
 
@@ -53,7 +54,7 @@ impl CausalAttempt<'_> {
 
     async fn derive(&self, input: &AttemptInput) -> Result<Outcome, ActionError> {
         let (actions, job) = (&self.context.actions, &self.record.job);
-        let automation = self.context.automation.get();
+        let automation = self.context.automation.as_ref();
         let automation = automation
             .ok_or_else(|| ActionError::Rejected("these workers cannot append events".to_owned()))?;
         let via = self.initiator().await?;

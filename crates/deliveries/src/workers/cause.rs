@@ -34,7 +34,7 @@ pub(super) async fn obstacle(
     job: &ClaimedJob,
     event: &str,
 ) -> Result<Option<Conclusion>, StoreError> {
-    let Some(automation) = context.automation.get() else { return Ok(None) };
+    let Some(automation) = context.automation.as_ref() else { return Ok(None) };
     let (journal, is_native) = (automation.journal(), ActionKind::parse(&job.action_type).is_some());
     // A receiver acts on an approval as a native action does. Other events only report what has happened.
     if !is_native
@@ -79,7 +79,7 @@ pub(super) async fn unfinalized(
     context: &DeliveryContext,
     job: &ClaimedJob,
 ) -> Result<Option<Conclusion>, StoreError> {
-    let Some(automation) = context.automation.get() else { return Ok(None) };
+    let Some(automation) = context.automation.as_ref() else { return Ok(None) };
     let journal = automation.journal();
     let Some(cause) = journal.line().store.event(job.stream, job.event_id).await? else { return Ok(None) };
     if journal.has_signed(job.tenant_id, EventId::new(job.job_id)).await? {

@@ -65,8 +65,9 @@ impl PartFiles {
             Self::Folder(config) => config,
         };
         let (parts, data) = (parts::of(config), &config.data);
-        let is_empty =
-            !parts.iter().any(|part| part.has_files() && may_have_database(&data.join(part.name())));
+        let is_empty = !parts
+            .iter()
+            .any(|part| part.backup_files().is_some() && may_have_database(&data.join(part.name())));
         if is_empty && !is_pending(data)? {
             return fetched(&parts, data, scratch, cut).await;
         }
@@ -78,9 +79,9 @@ impl PartFiles {
             }
             Err(DataError::InUse(_)) => {
                 let mut fetched = handover::ask(data, cut).await?;
-                for part in
-                    parts.iter().filter(|part| part.has_files() && may_have_database(&data.join(part.name())))
-                {
+                for part in parts.iter().filter(|part| {
+                    part.backup_files().is_some() && may_have_database(&data.join(part.name()))
+                }) {
                     // A failed join leaves a cluster log behind, which no backup needs.
                     if part.name() != "cluster" && !fetched.marks.iter().any(|mark| mark.part == part.name())
                     {
@@ -127,19 +128,20 @@ pub(super) async fn copy_into(
 ) -> Result<Vec<PartMark>, BackupError> {
     let (mut marks, mut sharing) = (Vec::new(), Vec::new());
     // In reverse, so that the other members' lines are fixed while the agents are paused.
-    for part in parts.iter().rev().filter(|part| part.has_files()) {
+    for part in parts.iter().rev() {
+        let Some(files) = part.backup_files() else { continue };
         let folder = into.join(part.name());
         // The copy may lie in the system's folder of temporary files, which all users can read.
         fs::DirBuilder::new().mode(0o700).create(&folder).map_err(BackupError::io(&folder))?;
-        if part.shares_cut() {
-            sharing.push((part, folder));
+        if files.shares_cut() {
+            sharing.push((part.name(), files, folder));
         } else {
-            marks.extend(mark(part.name(), part.archive(&folder).await, None)?);
+            marks.extend(mark(part.name(), files.archive(&folder).await, None)?);
         }
     }
     let (began, mut pending, mut copies) = (Instant::now(), Vec::new(), Vec::new());
-    for (part, folder) in sharing {
-        pending.push((part.name(), part.begin_archive(folder).await.map_err(unread(part.name()))?));
+    for (name, files, folder) in sharing {
+        pending.push((name, files.begin_archive(folder).await.map_err(unread(name))?));
     }
     let late = |_| StoreError::Unavailable(format!("its snapshot did not open within {CUT_TIME_MAX:?}"));
     tokio::time::timeout(CUT_TIME_MAX, cut).await.map_err(late)??;
@@ -178,7 +180,7 @@ fn mark(
 
 /// Whether there is a part of that name with files of its own, in this build or another one.
 pub(super) fn keeps_files(name: &str) -> bool {
-    parts::parts().iter().any(|part| part.has_files() && part.name() == name)
+    parts::parts().iter().any(|part| part.backup_files().is_some() && part.name() == name)
         || optional::left_out().any(|part| part.has_files && part.name == name)
 }
 
@@ -257,7 +259,8 @@ async fn judge(names: &BTreeSet<&str>, folder: &Path) -> Result<Findings, Backup
     let mut findings = Findings::default();
     // A build without the part can only check the files' hashes, which was done before.
     for part in parts::parts().iter().filter(|part| names.contains(part.name())) {
-        let found = part.audit_archive(&folder.join(part.name()), FINDINGS_MAX).await;
+        let Some(files) = part.backup_files() else { continue };
+        let found = files.audit_archive(&folder.join(part.name()), FINDINGS_MAX).await;
         found.map_err(unread(part.name()))?.into_iter().for_each(|fault| findings.add_by_part(fault));
     }
     Ok(findings)

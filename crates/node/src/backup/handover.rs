@@ -161,11 +161,11 @@ impl HandOver {
     /// Only the files directly in a part's folder are counted, which include its database. Files in subfolders are
     /// small, linked, or not copied.
     fn refuse_without_room(&self) -> Result<(), BackupError> {
-        let parts = self.parts.iter().filter(|part| part.has_files());
-        let entries = parts.flat_map(|part| {
-            let entries = fs::read_dir(self.data.join(part.name())).into_iter().flatten().flatten();
+        let parts = self.parts.iter().filter_map(|part| Some((part.name(), part.backup_files()?)));
+        let entries = parts.flat_map(|(name, files)| {
+            let entries = fs::read_dir(self.data.join(name)).into_iter().flatten().flatten();
             entries
-                .filter(move |entry| !part.unarchived_files().iter().any(|name| entry.file_name() == *name))
+                .filter(move |entry| !files.unarchived_files().iter().any(|name| entry.file_name() == *name))
         });
         let files = entries.filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_file));
         let needed: u64 = files.map(|file| file.len()).sum();

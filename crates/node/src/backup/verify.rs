@@ -207,7 +207,8 @@ pub(super) async fn judge(
     let report = audit(snapshot, scope, &mut |_, _| ()).await?;
     let mut missing = Findings::default();
     for part in parts() {
-        let faults = part.missing_from_backup(snapshot, &files.join(part.name())).await?;
+        let Some(of_part) = part.backup_files() else { continue };
+        let faults = of_part.missing_from_backup(snapshot, &files.join(part.name())).await?;
         faults.into_iter().for_each(|fault| missing.add_by_part(fault));
     }
     Ok((report, missing))

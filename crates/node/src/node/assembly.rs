@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bowline_causation::{Automation, RegistryGuard};
 use bowline_gateway::{Drain, Serves};
 use bowline_line::{AutoCommit, PayloadCheck};
-use bowline_part::{Built, Dependencies, Examiner, KeyFiles, Part, PartTasks, Role};
+use bowline_part::{Built, Dependencies, Examiner, KeyFiles, Part, PartError, PartTasks, Role};
 use bowline_runtime::{Clock, MetricsHandle, Shutdown, Tasks};
 use bowline_schemas::Registry;
 use bowline_store::sealed_columns::SealedColumn;
@@ -229,14 +229,16 @@ impl Ground<'_> {
         for part in parts.iter().rev() {
             let dependencies = Dependencies {
                 line: self.line.clone(),
+                automation: automation.clone(),
                 keys: self.keys,
                 runs_here: roles.has(part.role()),
                 store_is_shared: self.store_is_shared,
                 instance: self.instance.clone(),
                 metrics: self.metrics.clone(),
             };
-            built.push((part.role(), part.build_with(&dependencies, automation).await?));
+            built.push((part.role(), part.build(&dependencies).await?));
         }
+        automation.ports().check().map_err(PartError::from)?;
         built.reverse();
         Ok(built)
     }

@@ -29,12 +29,9 @@ pub enum Error {
     /// A listener.
     #[error(transparent)]
     Http(#[from] bowline_http::Error),
-    /// The list of parts is in the wrong order, which is a defect.
-    #[error("a subsystem was initialized before {giver}, which it depends on")]
-    Order {
-        /// The part that was to be built first.
-        giver: &'static str,
-    },
+    /// The parts do not fit together, which is a defect.
+    #[error(transparent)]
+    Port(bowline_causation::PortError),
     /// A task that must not end ended.
     #[error(transparent)]
     Task(#[from] TaskError),
@@ -46,7 +43,7 @@ impl From<PartError> for Error {
             PartError::Setting(problem) => ConfigError::Problems(vec![problem]).into(),
             PartError::Key(KeyFileError { path, problem }) => DataError::Key { path, problem }.into(),
             PartError::Listen(error) => error.into(),
-            PartError::NotBuilt { giver } => Self::Order { giver },
+            PartError::Port(error) => Self::Port(error),
         }
     }
 }
