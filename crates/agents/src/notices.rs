@@ -11,11 +11,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bowline_causation::{EventRef, names};
-use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
+use bowline_line::{Handle as Line, OwnKeyError, OwnOutcome};
 use bowline_runtime::{Shutdown, compute};
-use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
+use bowline_store::StoreError;
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Timestamp};
-use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, canonicalize, sign_envelope};
+use bowline_ves::{Draft, Hash, SecretKey, canonicalize};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -42,9 +42,6 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 /// Time until the next attempt after a failed one.
 const RETRY: Duration = Duration::from_secs(5);
-
-/// Attempts to append while keys change.
-const TRIES_MAX: u32 = 5;
 
 /// The largest content that an event includes, in bytes; of a longer one it has the hash only.
 const CONTENT_BYTES_MAX: usize = 256 << 10;
@@ -241,9 +238,7 @@ impl Notices {
         }
         let line = &self.0.line;
         let key = Arc::clone(&self.0.key.read().unwrap_or_else(PoisonError::into_inner));
-        let public_key = key.public().to_bytes();
-        let key_id = own_key_id(line.store.as_ref(), (tenant_id, SIGNER), public_key, line.clock.now()).await;
-        let key_id = match key_id {
+        let key_id = match line.own_events.key_id(tenant_id, SIGNER, &key).await {
             Ok(key_id) => key_id,
             Err(OwnKeyError::Store(error)) => return Err(error.into()),
             Err(error) => {
@@ -252,26 +247,11 @@ impl Notices {
             }
         };
 
-        let sign = move |notice: NoticeRecord| {
-            let signed = sign_envelope(draft(&notice, key_id), &key);
-            (notice, signed)
-        };
-        let signed = compute(move || notices.into_iter().map(sign).collect::<Vec<_>>()).await?;
-        let (mut taken, mut envelopes) = (Vec::new(), Vec::new());
-        for (notice, envelope) in signed {
-            match envelope {
-                Ok(envelope) => {
-                    taken.push(notice);
-                    envelopes.push(envelope);
-                }
-                Err(rejection) => not_told(&notice, &rejection.message()),
-            }
-        }
-        for (notice, refusal) in taken.iter().zip(self.append(envelopes).await?) {
-            match refusal {
-                // An earlier attempt has appended the event already.
-                None | Some(Rejection::DuplicateEventId) => {}
-                Some(rejection) => not_told(notice, &rejection.message()),
+        let drafts = notices.iter().map(|notice| draft(notice, key_id)).collect();
+        let outcomes = line.own_events.append(&key, drafts).await.map_err(StoreError::from)?;
+        for (notice, outcome) in notices.iter().zip(outcomes) {
+            if let OwnOutcome::Rejected(rejection) = outcome {
+                not_told(notice, &rejection.message());
             }
         }
         Ok(())
@@ -290,33 +270,6 @@ impl Notices {
             notice.payload = serde_json::to_string(&members).map_err(StoreError::damaged)?;
         }
         Ok(())
-    }
-
-    /// Appends events, and answers for each with the line's rejection, if there is one.
-    async fn append(&self, envelopes: Vec<Envelope>) -> Result<Vec<Option<Rejection>>, StoreError> {
-        let line = &self.0.line;
-        for _ in 0..TRIES_MAX {
-            let verdicts = line.verifier.verify(envelopes.clone()).await?;
-            let (mut events, mut refusals) = (Vec::new(), Vec::new());
-            for judged in verdicts.judged {
-                refusals.push(judged.map(|event| events.push(event)).err());
-            }
-            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
-            let report = match line.appender.append(batch).await {
-                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
-                Err(AppendError::Store(error)) => return Err(error),
-                Err(error) => return Err(StoreError::Unavailable(error.to_string())),
-                Ok(report) => report,
-            };
-            let appended = refusals.iter_mut().filter(|refusal| refusal.is_none());
-            for (refusal, outcome) in appended.zip(report.outcomes) {
-                if let AppendOutcome::Rejected(rejection) = outcome {
-                    *refusal = Some(rejection);
-                }
-            }
-            return Ok(refusals);
-        }
-        Err(StoreError::Unavailable("agent keys keep changing concurrently".to_owned()))
     }
 }
 

@@ -40,7 +40,7 @@ impl Journal {
             base_version: None,
             payload: json!(Import { after_sequence, created_until }),
         };
-        self.append(note).await.map(drop)
+        self.record(note).await.map(drop)
     }
 
     /// Whether an announced import covers an event.

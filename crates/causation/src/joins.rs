@@ -27,7 +27,7 @@ impl Journal {
         let payload = json!({ "event": EventRef { tenant_id, store_id: stream.store_id, event_id, hash } });
         let mut join = NewEvent::entry((tenant_id, join_id(hash)), Link::JOIN_EVENT, caused_by, payload);
         join.entity.1.insert_str(0, KEY_PREFIX);
-        self.append(join).await.map(drop)
+        self.record(join).await.map(drop)
     }
 
     /// Up to `limit` joins that name a cause, or the event of a join if it was accepted.

@@ -3,15 +3,12 @@
 //! They are signed with the sequencer's key, so a verifier that trusts the node's receipts needs no further key. The journal
 //! lists effects under their cause's ID as the entity, either directly or through a pointer, and therefore needs no table.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use bowline_line::authorship::is_node_event;
-use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
+use bowline_line::{AppendedEvent, Handle, OwnKeyError, OwnOutcome};
 use bowline_runtime::OpaqueArc;
-use bowline_store::{AppendOutcome, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
+use bowline_store::{AppendOutcome, EntityFilter, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, parse_foreign};
-use bowline_ves::{Draft, Envelope, Rejection, SequencerSigner, check_stored_hashes, sign_envelope};
+use bowline_ves::{Draft, Envelope, Rejection, check_stored_hashes, event_signing_hash, sign_envelope};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,21 +16,9 @@ use uuid::Uuid;
 
 use crate::{ActionError, CausedBy, names};
 
-/// Attempts at an append while agent keys change concurrently.
-const ATTEMPTS_MAX: usize = 16;
-
-/// The agent key ID of each signer and version of the sequencer's key.
-type KeyIds = HashMap<((TenantId, AgentId), u32), u32>;
-
 /// The journals of all organizations; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Journal(OpaqueArc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    line: Handle,
-    key_ids: Mutex<KeyIds>,
-}
+pub struct Journal(OpaqueArc<Handle>);
 
 /// An event for the node to sign.
 #[derive(Debug, Clone)]
@@ -58,6 +43,19 @@ pub struct NewEvent {
 struct Pointer {
     store_id: StoreId,
     event_id: EventId,
+}
+
+#[derive(Clone, Copy)]
+struct EventName {
+    stream: StreamId,
+    event_id: EventId,
+    signer: AgentId,
+}
+
+impl EventName {
+    fn of(new: &NewEvent) -> Self {
+        Self { stream: new.stream, event_id: new.event_id, signer: new.signer }
+    }
 }
 
 impl NewEvent {
@@ -102,7 +100,7 @@ impl NewEvent {
 
 impl Journal {
     pub(crate) fn new(line: Handle) -> Self {
-        Self(OpaqueArc::new(Inner { line, key_ids: Mutex::default() }))
+        Self(OpaqueArc::new(line))
     }
 
     /// The stream of an organization's journal.
@@ -110,21 +108,26 @@ impl Journal {
         StreamId::new(tenant_id, names::JOURNAL_STORE)
     }
 
-    /// Appends an event unless its ID exists, and returns the one that is stored.
+    /// Appends an event unless its ID exists, and returns the one that is stored. A new event is not read back.
     ///
     /// # Errors
     /// The line rejects the event or fails. A version conflict is [`ActionError::Pending`].
-    pub async fn append(&self, new: NewEvent) -> Result<StoredEvent, ActionError> {
-        let (stream, event_id, signer) = (new.stream, new.event_id, new.signer);
-        let written = self.write(new).await;
-        // An earlier attempt counts even if this one is invalid, for example under a newer schema.
-        match self.line().store.event(stream, event_id).await? {
-            Some(stored) if stored.envelope.source_agent_id == signer => Ok(stored),
-            Some(_) => Err(ActionError::Rejected(format!("a client has used the event ID {event_id}"))),
-            None => {
-                written.and(Err(ActionError::Interrupted("the appended event cannot be read".to_owned())))
-            }
+    pub async fn record(&self, new: NewEvent) -> Result<AppendedEvent, ActionError> {
+        let name = EventName::of(&new);
+        match self.submit(new).await? {
+            OwnOutcome::Appended(event) => Ok(*event),
+            outcome => self.read_back(name, outcome).await.map(AppendedEvent::from),
         }
+    }
+
+    /// [`Self::record`] for a caller that needs the entity's version, which only the store knows.
+    ///
+    /// # Errors
+    /// As [`Self::record`].
+    pub async fn append(&self, new: NewEvent) -> Result<StoredEvent, ActionError> {
+        let name = EventName::of(&new);
+        let outcome = self.submit(new).await?;
+        self.read_back(name, outcome).await
     }
 
     /// Lists an event under a key that belongs to it alone, such as a transaction hash.
@@ -202,7 +205,7 @@ impl Journal {
 
     /// The line.
     pub fn line(&self) -> &Handle {
-        &self.0.line
+        &self.0
     }
 
     /// An event of an organization's journal.
@@ -280,98 +283,91 @@ impl Journal {
     /// # Errors
     /// The payload is damaged.
     pub fn payload<T: DeserializeOwned>(event: &StoredEvent) -> Result<T, StoreError> {
-        check_stored_hashes(&event.envelope, None)
-            .map_err(|rejection| StoreError::damaged(rejection.message()))?;
-        parse_foreign(event.envelope.payload.text().as_bytes()).map_err(StoreError::damaged)
+        Self::payload_of(&event.envelope)
+    }
+
+    /// [`Self::payload`] of an envelope.
+    ///
+    /// # Errors
+    /// The payload is damaged.
+    pub fn payload_of<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, StoreError> {
+        check_stored_hashes(envelope, None).map_err(|rejection| StoreError::damaged(rejection.message()))?;
+        parse_foreign(envelope.payload.text().as_bytes()).map_err(StoreError::damaged)
     }
 
     async fn write(&self, new: NewEvent) -> Result<(), ActionError> {
-        let NewEvent {
-            stream,
-            signer,
-            event_id,
-            event_type,
-            entity: (entity_type, entity_id),
-            base_version,
-            payload,
-        } = new;
-        let sequencer = self.line().current_signer();
-        let draft = Draft {
-            stream,
-            event_id,
-            source_agent_id: signer,
-            agent_key_id: self.key_id((stream.tenant_id, signer), &sequencer).await?,
-            entity_type,
-            entity_id,
-            event_type,
-            created_at: self.line().clock.now().to_string(),
-            payload: payload.to_string().into(),
-            command_id: None,
-            base_version,
-        };
-        let rejected = |rejection: Rejection| {
-            ActionError::Rejected(format!("the event was rejected: {}", rejection.message()))
-        };
-        let envelope = sign_envelope(draft, &sequencer.key).map_err(rejected)?;
-        for _ in 0..ATTEMPTS_MAX {
-            return match Box::pin(self.submit(envelope.clone())).await {
-                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
-                Err(error) => Err(ActionError::Interrupted(error.to_string())),
-                Ok(None | Some(Rejection::DuplicateEventId)) => Ok(()),
-                Ok(Some(Rejection::VersionConflict { .. })) => {
-                    Err(ActionError::Pending(std::time::Duration::ZERO))
-                }
-                Ok(Some(rejection)) => Err(rejected(rejection)),
-            };
+        match self.submit(new).await? {
+            OwnOutcome::Appended(_) | OwnOutcome::Exists => Ok(()),
+            OwnOutcome::Rejected(rejection) => Err(rejected(&rejection)),
         }
-        Err(ActionError::Interrupted("agent keys keep changing concurrently".to_owned()))
     }
 
-    /// Returns the line's rejection, if there is one.
-    async fn submit(&self, envelope: Envelope) -> Result<Option<Rejection>, AppendError> {
-        let line = self.line();
-        let outcomes = if envelope.source_agent_id == names::JOURNAL_SIGNER {
-            let verdicts = line.verifier.verify(vec![envelope]).await?;
-            match verdicts.judged.into_iter().collect() {
-                Ok(events) => {
-                    line.appender
-                        .append(VerifiedBatch { events, keys_epoch: verdicts.keys_epoch })
-                        .await?
-                        .outcomes
-                }
-                Err(rejection) => return Ok(Some(rejection)),
+    /// An earlier attempt counts even if this one was rejected, for example under a newer schema.
+    async fn read_back(&self, name: EventName, outcome: OwnOutcome) -> Result<StoredEvent, ActionError> {
+        match (self.line().store.event(name.stream, name.event_id).await?, outcome) {
+            (Some(stored), _) if stored.envelope.source_agent_id == name.signer => Ok(stored),
+            (Some(_), _) => {
+                Err(ActionError::Rejected(format!("a client has used the event ID {}", name.event_id)))
             }
-        } else {
-            line.intake.take(vec![envelope]).await?.outcomes
-        };
-        match outcomes.into_iter().next() {
-            Some(AppendOutcome::Accepted(_) | AppendOutcome::Replayed(_)) => Ok(None),
-            Some(AppendOutcome::Rejected(rejection)) => Ok(Some(rejection)),
-            None => Err(StoreError::Internal("an append returned no outcome".to_owned()).into()),
+            (None, OwnOutcome::Rejected(rejection)) => Err(rejected(&rejection)),
+            (None, _) => Err(ActionError::Interrupted("the appended event cannot be read".to_owned())),
         }
     }
 
-    async fn key_id(
-        &self,
-        signer: (TenantId, AgentId),
-        sequencer: &SequencerSigner,
-    ) -> Result<u32, ActionError> {
-        if let Some(known) = self.key_ids().get(&(signer, sequencer.key_version)) {
-            return Ok(*known);
-        }
+    async fn submit(&self, new: NewEvent) -> Result<OwnOutcome, ActionError> {
         let line = self.line();
-        let found =
-            own_key_id(line.store.as_ref(), signer, sequencer.key.public().to_bytes(), line.clock.now())
-                .await;
-        let key_id = found.map_err(|error| match error {
-            OwnKeyError::Store(error) => error.into(),
-            other => ActionError::Rejected(format!("the node cannot sign as agent {}: {other}", signer.1)),
-        })?;
-        self.key_ids().insert((signer, sequencer.key_version), key_id);
-        Ok(key_id)
+        let sequencer = line.current_signer();
+        let signer = new.signer;
+        let agent_key_id = match line.own_events.key_id(new.stream.tenant_id, signer, &sequencer.key).await {
+            Ok(key_id) => key_id,
+            Err(OwnKeyError::Store(error)) => return Err(error.into()),
+            Err(other) => {
+                return Err(ActionError::Rejected(format!(
+                    "the node cannot sign as agent {signer}: {other}"
+                )));
+            }
+        };
+        let draft = Draft {
+            stream: new.stream,
+            event_id: new.event_id,
+            source_agent_id: signer,
+            agent_key_id,
+            entity_type: new.entity.0,
+            entity_id: new.entity.1,
+            event_type: new.event_type,
+            created_at: line.clock.now().to_string(),
+            payload: new.payload.to_string().into(),
+            command_id: None,
+            base_version: new.base_version,
+        };
+        if signer == names::JOURNAL_SIGNER {
+            let appended = line.own_events.append_one(&sequencer.key, draft).await;
+            return Ok(appended.map_err(StoreError::from)?);
+        }
+        let envelope = match sign_envelope(draft, &sequencer.key) {
+            Ok(envelope) => envelope,
+            Err(rejection) => return Ok(OwnOutcome::Rejected(rejection)),
+        };
+        Ok(match line.own_events.append_validated(&envelope).await.map_err(StoreError::from)? {
+            AppendOutcome::Accepted(receipt) => {
+                let signing_hash = event_signing_hash(&envelope);
+                OwnOutcome::Appended(Box::new(AppendedEvent {
+                    envelope,
+                    signing_hash,
+                    receipt: receipt.into(),
+                }))
+            }
+            AppendOutcome::Replayed(_) | AppendOutcome::Rejected(Rejection::DuplicateEventId) => {
+                OwnOutcome::Exists
+            }
+            AppendOutcome::Rejected(rejection) => OwnOutcome::Rejected(rejection),
+        })
     }
+}
 
-    fn key_ids(&self) -> MutexGuard<'_, KeyIds> {
-        self.0.key_ids.lock().unwrap_or_else(PoisonError::into_inner)
+fn rejected(rejection: &Rejection) -> ActionError {
+    match rejection {
+        Rejection::VersionConflict { .. } => ActionError::Pending(std::time::Duration::ZERO),
+        other => ActionError::Rejected(format!("the event was rejected: {}", other.message())),
     }
 }

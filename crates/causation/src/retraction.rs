@@ -147,7 +147,7 @@ impl Journal {
             "retracted": json_value(event.envelope.payload.text()).ok(), "retraction": EventRef::of(retraction),
         });
         let id = notice_id(tenant_id, event);
-        self.append(NewEvent::entry((tenant_id, id), EVENT_RETRACTED, &CausedBy::event(event), payload))
+        self.record(NewEvent::entry((tenant_id, id), EVENT_RETRACTED, &CausedBy::event(event), payload))
             .await
             .map(drop)
     }

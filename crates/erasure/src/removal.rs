@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use bowline_causation::{NewEvent, names};
-use bowline_line::own_key_id;
+use bowline_line::OwnOutcome;
 use bowline_store::erasures::{self, Removal};
-use bowline_store::{StoreError, StoredEvent, VerifiedBatch};
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId};
+use bowline_ves::Hash;
 use bowline_ves::erasure::{self, ErasureRequest};
-use bowline_ves::{Envelope, Hash, Rejection, sign_envelope};
 use serde_json::json;
 
 use crate::plan::{BATCH_EVENTS, Details};
@@ -92,8 +92,7 @@ impl Reconciler {
         if targets.is_empty() {
             return Ok(());
         }
-        let envelopes = self.sign(stream.tenant_id, &targets, details).await?;
-        Box::pin(self.append(envelopes)).await?;
+        Box::pin(self.append(stream.tenant_id, &targets, details)).await?;
         let mut removals = Vec::with_capacity(targets.len());
         for (event, id) in targets {
             // Read back, because an earlier attempt may have been stored instead.
@@ -113,34 +112,30 @@ impl Reconciler {
         erasures::remove(&engine, stream, removals).await
     }
 
-    async fn sign(
+    async fn append(
         &self,
         tenant_id: TenantId,
         targets: &[(&StoredEvent, EventId)],
         details: &Details,
-    ) -> Result<Vec<Envelope>, StoreError> {
-        let (line, agent) = (self.line(), (tenant_id, erasure::agent_id()));
-        let (signer, at) = (line.current_signer(), line.clock.now());
-        let registered = own_key_id(line.store.as_ref(), agent, signer.key.public().to_bytes(), at).await;
+    ) -> Result<(), StoreError> {
+        let line = self.line();
+        let signer = line.current_signer();
+        let at = line.clock.now();
+        let registered = line.own_events.key_id(tenant_id, erasure::agent_id(), &signer.key).await;
         let agent_key_id = registered.map_err(not_appended)?;
-        let mut envelopes = Vec::with_capacity(targets.len());
+        let mut drafts = Vec::with_capacity(targets.len());
         for &(target, event_id) in targets {
-            let (reason, requested_by) = (details.reason.clone(), details.requested_by.clone());
+            let reason = details.reason.clone();
+            let requested_by = details.requested_by.clone();
             let request = ErasureRequest { event_id, agent_key_id, reason, requested_by, at };
-            let draft = erasure::draft(&target.envelope, target.receipt.sequence_number, &request);
-            envelopes.push(
-                sign_envelope(draft, &signer.key).map_err(|rejection| not_appended(rejection.message()))?,
-            );
+            drafts.push(erasure::draft(&target.envelope, target.receipt.sequence_number, &request));
         }
-        Ok(envelopes)
-    }
-
-    async fn append(&self, envelopes: Vec<Envelope>) -> Result<(), StoreError> {
-        let verdicts = self.line().verifier.verify(envelopes).await.map_err(not_appended)?;
-        let verified: Result<Vec<_>, Rejection> = verdicts.judged.into_iter().collect();
-        let events = verified.map_err(|rejection| not_appended(rejection.message()))?;
-        let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
-        self.line().appender.append(batch).await.map(drop).map_err(not_appended)
+        for outcome in line.own_events.append(&signer.key, drafts).await.map_err(not_appended)? {
+            if let OwnOutcome::Rejected(rejection) = outcome {
+                return Err(not_appended(rejection.message()));
+            }
+        }
+        Ok(())
     }
 
     /// The signed event goes to the journal, so that the approval's own history is unchanged.
@@ -164,7 +159,7 @@ impl Reconciler {
                 "event_id": upload.event_id, "sha256": sha256, "reason": details.reason, "requested_by": details.requested_by,
             }),
         };
-        self.automation.journal().append(event).await.map_err(not_appended)?;
+        self.automation.journal().record(event).await.map_err(not_appended)?;
         for eraser in self.automation.erasers() {
             eraser.erase_document(tenant_id, sha256).await?;
         }

@@ -127,6 +127,13 @@ impl RingKey {
     }
 }
 
+impl RingKey {
+    /// Whether a signature by this Ed25519 key alone would verify.
+    pub(crate) fn is_plain_key(&self, public_key: [u8; 32]) -> bool {
+        self.ml_dsa.is_none() && self.record.public_key == public_key
+    }
+}
+
 impl VerifyKey for RingKey {
     fn is_hybrid(&self) -> bool {
         self.ml_dsa.is_some()

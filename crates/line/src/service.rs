@@ -51,6 +51,8 @@ pub struct Handle {
     pub appender: Appender,
     /// Verifies and appends in one call.
     pub intake: Intake,
+    /// Signs and appends the events of the node itself.
+    pub own_events: Arc<crate::OwnEvents>,
     /// Dead letters.
     pub letters: Letters,
     /// Reads and follows streams.
@@ -130,8 +132,16 @@ impl Service {
             letters::build(&config.dead_letters, Arc::clone(&store), Arc::clone(&clock));
         let verifier = Verifier::new(keys, Arc::clone(&clock), config);
         let intake = Intake::new(verifier.clone(), payloads, appender.clone(), letter_box);
+        let own_events = crate::OwnEvents::new(
+            Arc::clone(&store),
+            Arc::clone(&clock),
+            verifier.clone(),
+            appender.clone(),
+            intake.clone(),
+        );
         #[allow(deprecated, reason = "the released field is still filled")]
         let handle = Handle {
+            own_events: Arc::new(own_events),
             verifier,
             appender,
             letters: Letters::new(

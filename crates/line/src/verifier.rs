@@ -171,6 +171,35 @@ impl Verifier {
         Ok((judged, keys_epoch))
     }
 
+    /// Checks only the keys of events that this process has just signed with `public_key`.
+    pub(crate) async fn check_own_keys(
+        &self,
+        mut judged: Vec<Judged>,
+        public_key: [u8; 32],
+    ) -> Result<Verdicts, StoreError> {
+        // Read before the keys, so that the append notices a later change.
+        let keys_epoch = self.keys.epoch();
+        for verdict in &mut judged {
+            let Ok(event) = verdict else { continue };
+            let name = key_name(&event.envelope);
+            let objection = match self.keys.find(name).await? {
+                Some(key) if key.is_plain_key(public_key) => {
+                    key.objection(self.clock.now(), self.grace, || Some(event.created_at))
+                }
+                Some(_) | None => {
+                    let text = format!("key {} of agent {} is not this node's key", name.2, name.1);
+                    Some(KeyObjection::NotRegistered(text))
+                }
+            };
+            if let Some(objection) = objection {
+                let rejection = Rejection::AgentKeyInvalid(objection);
+                count_rejection(&rejection);
+                *verdict = Err(rejection);
+            }
+        }
+        Ok(Verdicts { judged, keys_epoch })
+    }
+
     /// Fails if another node could not verify one of the events.
     pub(crate) async fn require_formats(&self, events: &[VerifiedEvent]) -> Result<(), StoreError> {
         let is_extended = |envelope: &Envelope| {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::tables::{BreakerKey, BreakerRecord, JobStore};
-use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
+use bowline_line::{Handle as Line, OwnKeyError, OwnOutcome};
 use bowline_runtime::{RotatingKey, Shutdown};
-use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
+use bowline_store::{Engine, StoreError};
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId};
-use bowline_ves::{Draft, Rejection, SecretKey, sign_envelope};
+use bowline_ves::{Draft, SecretKey};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -38,9 +38,6 @@ const EVENT_TYPE: &str = "endpoint.disabled";
 
 /// Time between two rounds.
 const PERIOD: Duration = Duration::from_secs(30);
-
-/// Tries to append an event while keys change.
-const TRIES_MAX: u32 = 5;
 
 /// Microseconds of a day.
 const DAY: i64 = 24 * 60 * 60 * 1_000_000;
@@ -140,11 +137,8 @@ impl Outages {
     /// Writes the event that tells of a disabled endpoint, unless it is there.
     async fn tell(&self, disabled: &DisabledEndpoint) -> Result<(), StoreError> {
         let DisabledEndpoint { endpoint_id, tenant_id, name, reason, disabled_at, failing_since } = disabled;
-        let owner = (*tenant_id, AGENT);
         let key = SecretKey::from_seed(self.seed.current());
-        let public_key = key.public().to_bytes();
-        let key_id = own_key_id(self.line.store.as_ref(), owner, public_key, self.line.clock.now()).await;
-        let key_id = match key_id {
+        let key_id = match self.line.own_events.key_id(*tenant_id, AGENT, &key).await {
             Ok(key_id) => key_id,
             Err(OwnKeyError::Store(error)) => return Err(error),
             Err(error) => {
@@ -173,39 +167,10 @@ impl Outages {
             command_id: None,
             base_version: None,
         };
-        match self.append(draft, &key).await? {
-            // Another process told of it, perhaps under another key.
-            Ok(()) | Err(Rejection::DuplicateEventId) => {}
-            Err(rejection) => self.not_told(disabled, &rejection.message()),
+        if let OwnOutcome::Rejected(rejection) = self.line.own_events.append_one(&key, draft).await? {
+            self.not_told(disabled, &rejection.message());
         }
         Ok(())
-    }
-
-    /// Signs an event and appends it. An error says why the line does not take it, and comes again with each try.
-    async fn append(&self, draft: Draft, key: &SecretKey) -> Result<Result<(), Rejection>, StoreError> {
-        let envelope = match sign_envelope(draft, key) {
-            Ok(envelope) => envelope,
-            Err(rejection) => return Ok(Err(rejection)),
-        };
-        for _ in 0..TRIES_MAX {
-            let verdicts = self.line.verifier.verify(vec![envelope.clone()]).await?;
-            let events = match verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>() {
-                Ok(events) => events,
-                Err(rejection) => return Ok(Err(rejection)),
-            };
-            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
-            let report = match self.line.appender.append(batch).await {
-                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
-                Err(AppendError::Store(error)) => return Err(error),
-                Err(error) => return Err(StoreError::Unavailable(error.to_string())),
-                Ok(report) => report,
-            };
-            return Ok(match report.outcomes.into_iter().next() {
-                Some(AppendOutcome::Rejected(rejection)) => Err(rejection),
-                Some(AppendOutcome::Accepted(_) | AppendOutcome::Replayed(_)) | None => Ok(()),
-            });
-        }
-        Err(StoreError::Unavailable("agent keys kept changing".to_owned()))
     }
 
     fn not_told(&self, disabled: &DisabledEndpoint, problem: &dyn std::fmt::Display) {

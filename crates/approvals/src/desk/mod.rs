@@ -46,7 +46,7 @@ use bowline_causation::Journal;
 use bowline_deliveries::ActionRules;
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
 use bowline_runtime::{OpaqueArc, RotatingKey, SecretsKeys};
-use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
+use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};
 use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, sign_envelope};
 use serde::Serialize;
@@ -317,30 +317,23 @@ impl Desk {
 
     /// Writes a signed event; none if its approval has another version by now, or the event itself.
     async fn append(&self, envelope: Envelope) -> Result<Option<Written>, Refusal> {
-        let (line, payload) = (&self.0.line, envelope.payload_plain_hash);
+        let payload = envelope.payload_plain_hash;
         let bytes = envelope.payload.text().len() as u64;
-        for _ in 0..RACES_MAX {
-            let verdicts = line.verifier.verify(vec![envelope.clone()]).await?;
-            let events = verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>().map_err(rejected)?;
-            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
-            let report = match line.appender.append(batch).await {
-                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
-                appended => appended?,
-            };
-            return match report.outcomes.into_iter().next() {
-                Some(AppendOutcome::Accepted(receipt)) => {
-                    let (number, at) = (receipt.sequence_number, receipt.sequenced_at);
-                    Ok(Some(Written { number, at, payload, bytes }))
-                }
-                Some(
-                    AppendOutcome::Rejected(Rejection::VersionConflict { .. } | Rejection::DuplicateEventId)
-                    | AppendOutcome::Replayed(_),
-                )
-                | None => Ok(None),
-                Some(AppendOutcome::Rejected(rejection)) => Err(rejected(rejection)),
-            };
+        match self.0.line.own_events.append_signed(&envelope).await {
+            Ok(AppendOutcome::Accepted(receipt)) => Ok(Some(Written {
+                number: receipt.sequence_number,
+                at: receipt.sequenced_at,
+                payload,
+                bytes,
+            })),
+            Ok(
+                AppendOutcome::Rejected(Rejection::VersionConflict { .. } | Rejection::DuplicateEventId)
+                | AppendOutcome::Replayed(_),
+            ) => Ok(None),
+            Ok(AppendOutcome::Rejected(rejection)) => Err(rejected(rejection)),
+            Err(AppendError::Store(StoreError::KeysChanged { .. })) => Err(busy()),
+            Err(error) => Err(error.into()),
         }
-        Err(busy())
     }
 
     /// The number of the caller's key, and the key if the node has it.

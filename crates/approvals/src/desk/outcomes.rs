@@ -5,10 +5,10 @@
 
 use bowline_causation::Automation;
 use bowline_causation::call::bound_call;
-use bowline_line::AppendError;
-use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
+use bowline_line::OwnOutcome;
+use bowline_store::StoreError;
 use bowline_types::TenantId;
-use bowline_ves::{Draft, Rejection, sign_envelope};
+use bowline_ves::{Draft, Rejection};
 
 use super::{Desk, payload};
 use crate::entity::{NODE_AGENT, stream_of};
@@ -64,35 +64,25 @@ impl Desk {
             self.key_ids().remove(&tenant_id);
             failed(&rejection.message())
         };
-        let sign = |outcome: &OutcomeEvent| {
-            let draft = Draft {
-                stream: stream_of(tenant_id),
-                event_id: outcome.event_id(),
-                source_agent_id: NODE_AGENT,
-                agent_key_id,
-                entity_type: ENTITY_TYPE.to_owned(),
-                entity_id: outcome.approval_id.to_string(),
-                event_type: outcome.event_type().to_owned(),
-                created_at: self.now().to_string(),
-                payload: payload(outcome).into(),
-                command_id: None,
-                base_version: None,
-            };
-            sign_envelope(draft, &key)
+        let draft = |outcome: &OutcomeEvent| Draft {
+            stream: stream_of(tenant_id),
+            event_id: outcome.event_id(),
+            source_agent_id: NODE_AGENT,
+            agent_key_id,
+            entity_type: ENTITY_TYPE.to_owned(),
+            entity_id: outcome.approval_id.to_string(),
+            event_type: outcome.event_type().to_owned(),
+            created_at: self.now().to_string(),
+            payload: payload(outcome).into(),
+            command_id: None,
+            base_version: None,
         };
-        let envelopes = outcomes.iter().map(sign).collect::<Result<Vec<_>, _>>().map_err(rejected)?;
-        let verdicts = self.line().verifier.verify(envelopes).await?;
-        let events = verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>().map_err(rejected)?;
-        let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
-        let report = self.line().appender.append(batch).await.map_err(|error| match error {
-            AppendError::Store(error) => error,
-            other => failed(&other.to_string()),
-        })?;
-        for (outcome, appended) in outcomes.iter().zip(report.outcomes) {
+        let appended = self.line().own_events.append(&key, outcomes.iter().map(draft).collect()).await?;
+        for (outcome, appended) in outcomes.iter().zip(appended) {
             match appended {
-                AppendOutcome::Accepted(_) => metrics::count(outcome.event_type()),
-                AppendOutcome::Replayed(_) | AppendOutcome::Rejected(Rejection::DuplicateEventId) => {}
-                AppendOutcome::Rejected(rejection) => return Err(rejected(rejection)),
+                OwnOutcome::Appended(_) => metrics::count(outcome.event_type()),
+                OwnOutcome::Exists => {}
+                OwnOutcome::Rejected(rejection) => return Err(rejected(rejection)),
             }
         }
         Ok(())

@@ -136,7 +136,7 @@ impl CausalAttempt<'_> {
         let event_id = if has_job_id { request.key } else { request.derived_id(event_type) };
         let event =
             NewEvent::entry((job.tenant_id, event_id), event_type, &request.provenance.caused_by, payload);
-        automation.journal().append(event).await.map(drop)
+        automation.journal().record(event).await.map(drop)
     }
 }
 

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::IntoResponse;
 use bowline_http::{Access, ApiError, Data, Guest, PathParams, RawBody, data};
 use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
-use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
+use bowline_store::{AppendOutcome, Engine, VerifiedBatch};
 use bowline_types::{Code, EventId};
 use bowline_ves::{Envelope, Rejection, SecretKey, sign_envelope};
 use serde::Serialize;
@@ -22,9 +22,6 @@ use crate::{dead_letters, tables};
 
 /// GitHub's largest payload.
 const BODY_BYTES_MAX: usize = 25 << 20;
-
-/// Attempts to append while agent keys change concurrently.
-const APPEND_ATTEMPTS_MAX: usize = 5;
 
 /// The event that a message became.
 #[derive(Debug, Serialize, ToSchema)]
@@ -217,26 +214,20 @@ async fn key_id(line: &Handle, source: &Source, key: &SecretKey) -> Result<u32, 
 
 async fn append(line: &Handle, source: &Source, envelope: Envelope) -> Result<InboundReceipt, ApiError> {
     let event_id = envelope.event_id;
-    for _ in 0..APPEND_ATTEMPTS_MAX {
-        let outcome = match line.intake.take(vec![envelope.clone()]).await {
-            Ok(mut taken) => taken.outcomes.pop(),
-            Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
-            Err(AppendError::Store(error)) => return Err(error.into()),
-            Err(error) => return Err(ApiError::new(error.code(), error.to_string())),
-        };
-        return match outcome {
-            Some(AppendOutcome::Accepted(receipt)) => {
-                Ok(InboundReceipt { event_id, sequence_number: receipt.sequence_number, is_duplicate: false })
-            }
-            // A concurrent delivery of the same message was appended first.
-            Some(AppendOutcome::Replayed(_) | AppendOutcome::Rejected(Rejection::DuplicateEventId))
-            | None => find_duplicate(line, source, event_id)
+    match line.own_events.append_validated(&envelope).await {
+        Ok(AppendOutcome::Accepted(receipt)) => {
+            Ok(InboundReceipt { event_id, sequence_number: receipt.sequence_number, is_duplicate: false })
+        }
+        // A concurrent delivery of the same message was appended first.
+        Ok(AppendOutcome::Replayed(_) | AppendOutcome::Rejected(Rejection::DuplicateEventId)) => {
+            find_duplicate(line, source, event_id)
                 .await?
-                .ok_or_else(|| ApiError::new(Code::AlreadyExists, "another writer has used the event's ID")),
-            Some(AppendOutcome::Rejected(rejection)) => Err(rejected(&rejection)),
-        };
+                .ok_or_else(|| ApiError::new(Code::AlreadyExists, "another writer has used the event's ID"))
+        }
+        Ok(AppendOutcome::Rejected(rejection)) => Err(rejected(&rejection)),
+        Err(AppendError::Store(error)) => Err(error.into()),
+        Err(error) => Err(ApiError::new(error.code(), error.to_string())),
     }
-    Err(ApiError::new(Code::KeysChanged, "agent keys kept changing; retry the request"))
 }
 
 async fn find_duplicate(

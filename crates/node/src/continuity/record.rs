@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bowline_causation::restores::{RestoreRecord, Survivor, VERSION};
 use bowline_causation::{Journal, names};
-use bowline_line::{Handle, OwnKeyError, own_key_id};
+use bowline_line::{Handle, OwnKeyError, OwnOutcome};
 use bowline_part::CarryOver;
 use bowline_store::continuity::epochs::{self, Stage, Status};
 use bowline_store::continuity::{self, Entry, Epoch, FENCE, Mark, inbox, marks};
-use bowline_store::{ChangeKind, HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead, VerifiedBatch};
+use bowline_store::{HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead};
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
-use bowline_ves::{Draft, sign_events};
+use bowline_ves::Draft;
 use uuid::Uuid;
 
 use super::keys::KeyCarrier;
@@ -232,7 +232,7 @@ async fn append(
     (tenant_id, first, last): (TenantId, StoreId, StoreId),
     streams: BTreeMap<StoreId, Survivor>,
 ) -> Result<(), StoreError> {
-    let (store, signer) = (line.store.as_ref(), line.current_signer());
+    let signer = line.current_signer();
     let record = RestoreRecord {
         version: VERSION,
         epoch: epoch.id,
@@ -245,39 +245,31 @@ async fn append(
         stores: epoch.cause.is_loss().then_some((first, last)),
         streams,
     };
-    loop {
-        let keys_epoch = store.changes().epoch(ChangeKind::AGENT_KEYS);
-        let key_id = own_key_id(
-            store,
-            (tenant_id, names::JOURNAL_SIGNER),
-            record.sequencer_key.to_bytes(),
-            line.clock.now(),
-        )
-        .await;
-        let draft = Draft {
-            stream: Journal::stream(tenant_id),
-            event_id: EventId::new(Uuid::new_v5(&epoch.id, format!("{tenant_id}/{first}/{last}").as_bytes())),
-            source_agent_id: names::JOURNAL_SIGNER,
-            agent_key_id: key_id.map_err(|error| match error {
-                OwnKeyError::Store(error) => error,
-                other => StoreError::Internal(format!(
-                    "the sequencer key cannot sign the restore record of tenant {tenant_id}: {other}"
-                )),
-            })?,
-            entity_type: "epoch".to_owned(),
-            entity_id: epoch.id.to_string(),
-            event_type: names::RESTORED.to_owned(),
-            created_at: epoch.at.to_string(),
-            payload: serde_json::json!(record).to_string().into(),
-            command_id: None,
-            base_version: None,
-        };
-        let events = sign_events(vec![draft], &signer.key)
-            .map_err(|rejection| StoreError::Internal(rejection.message()))?;
-        match store.append(VerifiedBatch { events, keys_epoch }, Arc::clone(&signer), line.clock.now()).await
-        {
-            Err(StoreError::KeysChanged { .. }) => {}
-            appended => return appended.map(drop),
-        }
+    let unsigned = |problem: String| {
+        StoreError::Internal(format!(
+            "the sequencer key cannot sign the restore record of tenant {tenant_id}: {problem}"
+        ))
+    };
+    let agent_key_id = match line.own_events.key_id(tenant_id, names::JOURNAL_SIGNER, &signer.key).await {
+        Ok(key_id) => key_id,
+        Err(OwnKeyError::Store(error)) => return Err(error),
+        Err(other) => return Err(unsigned(other.to_string())),
+    };
+    let draft = Draft {
+        stream: Journal::stream(tenant_id),
+        event_id: EventId::new(Uuid::new_v5(&epoch.id, format!("{tenant_id}/{first}/{last}").as_bytes())),
+        source_agent_id: names::JOURNAL_SIGNER,
+        agent_key_id,
+        entity_type: "epoch".to_owned(),
+        entity_id: epoch.id.to_string(),
+        event_type: names::RESTORED.to_owned(),
+        created_at: epoch.at.to_string(),
+        payload: serde_json::json!(record).to_string().into(),
+        command_id: None,
+        base_version: None,
+    };
+    match line.own_events.append_one(&signer.key, draft).await? {
+        OwnOutcome::Appended(_) | OwnOutcome::Exists => Ok(()),
+        OwnOutcome::Rejected(rejection) => Err(unsigned(rejection.message())),
     }
 }
