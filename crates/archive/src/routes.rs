@@ -61,6 +61,10 @@ async fn list(
 ) -> Result<Json<ArchivePage>, ApiError> {
     authorize(&principal)?;
     let (limit, after) = (limit(query.limit)?, query.cursor.unwrap_or_default());
+    if let Some(tenant_id) = query.tenant_id {
+        // The entries omit a damaged policy, which must not look absent in its own organization's list.
+        archive::organization_policy(&archiver.engine(), tenant_id).await?;
+    }
     let mut entries = archiver.entries().await?;
     entries.retain(|ArchivedStream { stream, .. }| {
         query.tenant_id.is_none_or(|id| id == stream.tenant_id)

@@ -11,6 +11,7 @@ mod changes;
 mod commitments;
 mod contract;
 mod cursors;
+mod damaged_rows;
 #[cfg(debug_assertions)]
 pub mod defects;
 mod diagnostics;

@@ -4,7 +4,7 @@ use std::io::read_to_string;
 use std::sync::Arc;
 
 use bowline_conformance::TestDatabase;
-use bowline_conformance::events::whole;
+use bowline_conformance::events::{new_stream, whole};
 use bowline_store::{ReadQuery, StoreError, archive};
 use bowline_types::Code;
 use flate2::read::GzDecoder;
@@ -79,4 +79,16 @@ pub(crate) async fn a_process_that_lost_its_lease_overwrites_no_file(database: A
     let result = rig.archiver.rewrite(rig.stream, vec![1]).await;
     assert!(matches!(result, Err(StoreError::LeaseLost(_))), "{result:?}");
     assert_eq!(*rig.files.contents.lock().unwrap(), before);
+}
+
+pub(crate) async fn a_damaged_policy_stops_only_its_organization(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database, EVENTS).await;
+    let other = new_stream();
+    let name = format!("archive/policy/{}", other.tenant_id);
+    database.execute(&format!("INSERT INTO shared_records VALUES ('{name}', '{{')")).await;
+
+    // The newest event always stays in the database.
+    assert_eq!(rig.run().await, EVENTS - 1);
+    let error = rig.archiver.step(other).await.unwrap_err();
+    assert!(!error.retryable() && error.to_string().contains(&name), "{error}");
 }

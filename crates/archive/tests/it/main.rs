@@ -17,6 +17,7 @@ bowline_conformance::conformance! {
     faults {
         rows_stay_until_the_file_has_been_read_back,
         a_changed_file_is_never_served,
+        a_damaged_policy_stops_only_its_organization,
         a_process_that_lost_its_lease_overwrites_no_file,
     }
 }

@@ -9,18 +9,17 @@ use crate::{Engine, StoreError, shared_records};
 
 const PREFIX: &str = "archive/policy/";
 
-/// Every organization that has a policy.
+/// Every organization that has an intact policy. A damaged one is logged, and [`organization_policy`] fails for it.
 pub async fn organization_policies(engine: &Engine) -> Result<Vec<(TenantId, Policy)>, StoreError> {
-    let decode = |(name, value): (String, String)| {
-        Ok((name.trim_start_matches(PREFIX).parse().map_err(StoreError::damaged)?, parse(&value)?))
-    };
-    shared_records::list(engine, PREFIX).await?.into_iter().map(decode).collect()
+    let records = shared_records::list(engine, PREFIX).await?;
+    Ok(records.iter().filter_map(|(name, value)| parse(name, value).ok()).collect())
 }
 
 /// One organization's policy; the default if it has none.
 pub async fn organization_policy(engine: &Engine, tenant_id: TenantId) -> Result<Policy, StoreError> {
-    let record = shared_records::get(engine, &format!("{PREFIX}{tenant_id}")).await?;
-    Ok(record.as_deref().map(parse).transpose()?.unwrap_or_default())
+    let name = format!("{PREFIX}{tenant_id}");
+    let Some(value) = shared_records::get(engine, &name).await? else { return Ok(Policy::default()) };
+    parse(&name, &value).map(|(_, policy)| policy)
 }
 
 /// Replaces an organization's policy. The default removes it.
@@ -39,6 +38,8 @@ pub async fn set_organization_policy(
     upsert.bind(name).bind(serde_json::json!(policy).to_string()).write(engine).await.map(drop)
 }
 
-fn parse(value: &str) -> Result<Policy, StoreError> {
-    serde_json::from_str(value).map_err(StoreError::damaged)
+fn parse(name: &str, value: &str) -> Result<(TenantId, Policy), StoreError> {
+    let tenant_id = name.trim_start_matches(PREFIX).parse::<TenantId>().ok();
+    let policy = serde_json::from_str::<Policy>(value).ok();
+    tenant_id.zip(policy).ok_or_else(|| StoreError::damaged_row("shared_records", name))
 }

@@ -14,7 +14,7 @@ use crate::{Engine, StoreError, Tx};
 /// The first half of the advisory lock's key; the second is the tenant's hash.
 const HOLDS_LOCK: i32 = i32::from_be_bytes(*b"hold");
 
-const HOLDS: &str = "SELECT details FROM legal_holds WHERE tenant_id = $1";
+const HOLDS: &str = "SELECT hold_id, details FROM legal_holds WHERE tenant_id = $1";
 const RECORD_RELEASE: &str = "INSERT INTO released_holds VALUES ($1, $2, $3) ON CONFLICT DO NOTHING";
 
 /// The maximum number of legal holds per tenant.
@@ -99,10 +99,19 @@ pub async fn reinstate_release(engine: &Engine, stream: StreamId, id: Uuid) -> R
     sql(RECORD_RELEASE).bind_stream(stream).bind(id).change_raising(engine, HOLD_CHANGES).await.map(drop)
 }
 
-/// A tenant's holds, which stay as they are until the transaction ends.
-pub(super) async fn locked(tx: &mut Tx<'_>, tenant_id: TenantId) -> Result<Vec<Hold>, Failure> {
+/// The oldest hold that covers any of the subjects. The tenant's holds stay as they are until the transaction ends.
+pub(super) async fn covering(
+    tx: &mut Tx<'_>,
+    tenant_id: TenantId,
+    subjects: &[Subject],
+) -> Result<Option<Hold>, Failure> {
     lock(tx, tenant_id).await?;
-    Ok(oldest_first(&sql(HOLDS).bind(tenant_id).query(tx).await?)?)
+    // Without subjects there is nothing to cover, so a damaged hold does not stop a request that was already accepted.
+    if subjects.is_empty() {
+        return Ok(None);
+    }
+    let holds = oldest_first(&sql(HOLDS).bind(tenant_id).query(tx).await?)?;
+    Ok(holds.into_iter().find(|hold| hold.covers(subjects)))
 }
 
 /// Runs the statements under the tenant's lock, until one changes no row. Returns whether the first changed one.
@@ -132,8 +141,9 @@ async fn lock(tx: &mut Tx<'_>, tenant_id: TenantId) -> Result<(), Failure> {
 
 fn oldest_first(rows: &[Row]) -> Result<Vec<Hold>, StoreError> {
     let mut holds = decode(rows, |row| {
+        let id: Uuid = row.get("hold_id")?;
         serde_json::from_str::<Hold>(&row.get::<String>("details")?)
-            .map_err(|error| StoreError::damaged(format!("a legal hold: {error}")))
+            .map_err(|_| StoreError::damaged_row("legal_holds", id))
     })?;
     holds.sort_by_key(|hold| (hold.placed_at, hold.id));
     Ok(holds)

@@ -118,8 +118,7 @@ pub async fn pending(engine: &Engine) -> Result<Vec<(Uuid, Stage)>, StoreError> 
 }
 
 async fn write(tx: &mut Tx<'_>, request: &Request, added: &[Subject]) -> Result<SaveOutcome, Failure> {
-    let holds = holds::locked(tx, request.stream.tenant_id).await?;
-    if let Some(hold) = holds.into_iter().find(|hold| hold.covers(added)) {
+    if let Some(hold) = holds::covering(tx, request.stream.tenant_id, added).await? {
         return Ok(SaveOutcome::Held(Box::new(hold)));
     }
     let is_saved = upsert(tx, request, added).await?;

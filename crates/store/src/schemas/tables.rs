@@ -152,13 +152,15 @@ async fn newest(
 
 fn record(row: &Row) -> Result<SchemaRecord, StoreError> {
     let (status, compatibility): (String, String) = (row.get("status")?, row.get("compatibility")?);
+    let schema_id: SchemaId = row.get("id")?;
     Ok(SchemaRecord {
-        schema_id: row.get("id")?,
+        schema_id,
         tenant_id: row.get("tenant_id")?,
         event_type: row.get("event_type")?,
         version: row.get("version")?,
         schema_json: row.get("schema_json")?,
-        status: SchemaStatus::parse(&status).ok_or_else(|| StoreError::damaged("unknown schema status"))?,
+        status: SchemaStatus::parse(&status)
+            .ok_or_else(|| StoreError::damaged_row("event_schemas", schema_id))?,
         compatibility: SchemaCompatibility::parse(&compatibility).unwrap_or(SchemaCompatibility::Full),
         description: row.get("description")?,
         created_at: row.get("created_at")?,

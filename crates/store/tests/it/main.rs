@@ -17,6 +17,7 @@ mod costs;
 mod dead_letters;
 mod diagnostics;
 mod embedded;
+mod erasures;
 mod id_filter;
 mod id_levels;
 mod key_lifecycle;
@@ -63,6 +64,9 @@ bowline_conformance::conformance! {
         a_budget_is_replaced_by_who_knows_its_version,
         of_competitors_for_a_version_one_succeeds,
         a_new_budget_removes_those_that_expired,
+    }
+    erasures {
+        a_damaged_hold_blocks_only_its_tenants_new_erasures,
     }
     diagnostics {
         facts_are_those_of_the_rows,

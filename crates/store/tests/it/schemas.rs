@@ -150,6 +150,7 @@ pub(crate) async fn the_newest_active_schema_judges(database: Arc<TestDatabase>)
     database.execute("UPDATE event_schemas SET status = 'actiwe'").await;
     let error = store.active_schema(read.tenant_id, &read.event_type).await.unwrap_err();
     assert!(error.to_string().contains("damaged record"), "{error}");
+    assert!(error.to_string().contains("of event_schemas"), "{error}");
 }
 
 pub(crate) async fn every_process_hears_of_a_changed_schema(database: Arc<TestDatabase>) {
