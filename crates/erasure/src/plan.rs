@@ -46,7 +46,7 @@ pub(crate) struct Details {
 impl Details {
     pub(crate) fn of(request: &Request) -> Result<Self, StoreError> {
         serde_json::from_str(&request.details)
-            .map_err(|error| StoreError::damaged(format!("erasure request {}: {error}", request.id)))
+            .map_err(|_| StoreError::damaged_row("erasure_requests", request.id))
     }
 
     pub(crate) fn to_json(&self) -> Result<String, StoreError> {

@@ -119,8 +119,11 @@ pub(super) async fn list(
     let (limit, offset) = (limit(query.limit)?, query.cursor.unwrap_or(0));
     let requests = erasures::requests(&reconciler.engine(), stream, limit + 1, offset).await?;
     let next = (requests.len() > limit).then_some(offset.saturating_add(limit as u64));
-    let data = requests.iter().take(limit).map(|request| status(&reconciler, &principal, request));
-    Ok(Json(ErasurePage { data: data.collect::<Result<_, _>>()?, next }))
+    let data = requests.iter().take(limit).map(|request| match Details::of(request) {
+        Ok(details) => status_with(&reconciler, &principal, request, details),
+        Err(_) => damaged_status(request),
+    });
+    Ok(Json(ErasurePage { data: data.collect(), next }))
 }
 
 /// Show an erasure request.
@@ -226,7 +229,15 @@ fn status(
     principal: &Principal,
     request: &Request,
 ) -> Result<ErasureStatus, ApiError> {
-    let details = Details::of(request)?;
+    Ok(status_with(reconciler, principal, request, Details::of(request)?))
+}
+
+fn status_with(
+    reconciler: &Reconciler,
+    principal: &Principal,
+    request: &Request,
+    details: Details,
+) -> ErasureStatus {
     let problem = reconciler.progress().problems.get(&request.id).cloned();
     let problem = match request.stage {
         Stage::Complete => None,
@@ -241,7 +252,7 @@ fn status(
     };
     let (entity_type, entity_id) =
         details.entity.map(|entity| (entity.entity_type, entity.entity_id)).unzip();
-    Ok(ErasureStatus {
+    ErasureStatus {
         id: Some(request.id),
         stage: request.stage.as_str().to_owned(),
         problem,
@@ -253,5 +264,22 @@ fn status(
         events: details.events,
         rejected_events: details.rejected_events.len() as u64,
         next_from: details.next,
-    })
+    }
+}
+
+/// The list entry of a request whose details cannot be decoded, built from its other columns.
+fn damaged_status(request: &Request) -> ErasureStatus {
+    ErasureStatus {
+        id: Some(request.id),
+        stage: request.stage.as_str().to_owned(),
+        problem: Some("the stored request is damaged; contact the node's administrator".to_owned()),
+        reason: String::new(),
+        requested_by: String::new(),
+        requested_at: request.requested_at,
+        entity_type: None,
+        entity_id: None,
+        events: Vec::new(),
+        rejected_events: 0,
+        next_from: None,
+    }
 }
