@@ -134,7 +134,10 @@ impl Approvals {
         let has_begun =
             |events: &[&StoredEvent]| events.first().is_some_and(|event| event.entity_version > 1);
         let begun = histories.iter().filter(|(_, events)| has_begun(events)).map(|(id, _)| *id).collect();
-        let mut known: Vec<E> = tables::find_all(&self.engine, tenant_id, begun).await?;
+        let rows = tables::find_all(&self.engine, tenant_id, E::KIND, begun).await?;
+        // A damaged row is folded again from its events below, and then overwritten.
+        let mut known: Vec<E> =
+            rows.into_iter().filter_map(|(id, body)| tables::parse_entry(id, &body).ok()).collect();
         for row in unwritten.iter().filter(|row| row.kind == E::KIND && histories.contains_key(&row.id)) {
             known.push(tables::parse(&row.body)?);
         }

@@ -2,6 +2,7 @@
 //!
 //! SQL selects candidates by index. Access, the inbox, text search and blocked requests are then decided here, so both
 //! stores give the same result. A page examines a bounded number of rows: it may be short, or empty, and still continue.
+//! The entity of a damaged row is folded from its events, so that the row neither fails a list nor is missing from it.
 
 mod text;
 
@@ -10,13 +11,15 @@ use std::sync::Arc;
 use bowline_runtime::compute;
 use bowline_store::StoreError;
 use bowline_types::{TenantId, Timestamp};
+use uuid::Uuid;
 
 pub(crate) use self::text::TextQuery;
 use super::{Desk, stuck_reason};
 use crate::caller::Caller;
-use crate::entity::Workflow;
+use crate::entity::{Entity, Workflow, stream_of};
 use crate::instance::Instance;
 use crate::people::Person;
+use crate::projection::refold;
 use crate::tables::{self, EntryKind, Listing};
 
 /// Rows, and bytes of rows, that one page examines.
@@ -69,9 +72,8 @@ struct Matcher {
 
 impl Matcher {
     /// A row's key, and its request if it matches.
-    fn check(&self, body: &str) -> Result<(u64, Option<Match>), StoreError> {
+    fn check(&self, mut instance: Instance) -> (u64, Option<Match>) {
         let Self { caller, filter, status, people } = self;
-        let mut instance: Instance = tables::parse(body)?;
         // The status and the readers are checked again because the columns of a legacy row may be wrong.
         let fits = status.as_deref().is_none_or(|status| status == instance.status())
             && filter.created_from.is_none_or(|from| instance.created_at >= from)
@@ -82,24 +84,49 @@ impl Matcher {
         let blocked_reason =
             if fits && filter.is_blocked { stuck_reason(&mut instance, people) } else { None };
         let fits = fits && filter.is_blocked == blocked_reason.is_some();
-        Ok((instance.first_number, fits.then_some(Match { instance, blocked_reason })))
+        (instance.first_number, fits.then_some(Match { instance, blocked_reason }))
     }
 }
 
 impl Desk {
+    /// Folds an entity from its events, because its row is damaged. Without events, the damage is an error.
+    pub(super) async fn replay<E: Entity>(&self, tenant_id: TenantId, id: Uuid) -> Result<E, StoreError> {
+        let head = self.0.line.reader.head(stream_of(tenant_id)).await?.map_or(0, |head| head.head);
+        let (entity, _) = refold::<E>(&self.0.engine, tenant_id, id, head).await?;
+        entity.ok_or_else(|| StoreError::damaged_row("approval_entries", id))
+    }
+
+    /// The entities of these rows, in order.
+    pub(super) async fn entities<E: Entity>(
+        &self,
+        tenant_id: TenantId,
+        rows: Vec<(Uuid, String)>,
+    ) -> Result<Vec<E>, StoreError> {
+        let mut entities = Vec::with_capacity(rows.len());
+        for (id, body) in rows {
+            if let Ok(entity) = tables::parse_entry::<E>(id, &body) {
+                entities.push(entity);
+                continue;
+            }
+            entities.push(Box::pin(self.replay::<E>(tenant_id, id)).await?);
+        }
+        Ok(entities)
+    }
+
     /// Replaces the shrunken rows among `bodies` with their requests.
     async fn with_archived(
         &self,
         tenant_id: TenantId,
-        bodies: Vec<String>,
-    ) -> Result<Vec<String>, StoreError> {
+        bodies: Vec<(Uuid, String)>,
+    ) -> Result<Vec<(Uuid, String)>, StoreError> {
         let mut whole = Vec::with_capacity(bodies.len());
-        for body in bodies {
+        for (row_id, body) in bodies {
             match tables::retention::archived_id(&body) {
                 Some(id) => {
-                    whole.extend(self.at_head::<Instance>(tenant_id, id).await?.as_ref().map(super::payload))
+                    let found = self.at_head::<Instance>(tenant_id, id).await?;
+                    whole.extend(found.map(|instance| (row_id, super::payload(&instance))));
                 }
-                None => whole.push(body),
+                None => whole.push((row_id, body)),
             }
         }
         Ok(whole)
@@ -114,10 +141,11 @@ impl Desk {
         self.catch_up(tenant_id).await?;
         let limit = listing.limit;
         let listing = Listing { limit: limit.saturating_add(1), ..listing };
-        let bodies = tables::list(&self.0.engine, tenant_id, EntryKind::Workflow, listing).await?;
-        let page: Vec<Workflow> =
-            bodies.iter().take(limit).map(|body| tables::parse(body)).collect::<Result<_, _>>()?;
-        let before = page.last().filter(|_| bodies.len() > limit).map(|last| last.first_number);
+        let mut rows = tables::list(&self.0.engine, tenant_id, EntryKind::Workflow, listing).await?;
+        let has_more = rows.len() > limit;
+        rows.truncate(limit);
+        let page: Vec<Workflow> = self.entities(tenant_id, rows).await?;
+        let before = if has_more { page.last().map(|last| last.first_number) } else { None };
         Ok((page, before))
     }
 
@@ -195,13 +223,21 @@ impl Desk {
         loop {
             let bodies =
                 tables::list(&self.0.engine, tenant_id, EntryKind::Approval, listing.clone()).await?;
-            let (is_last, matcher) = (bodies.len() < listing.limit, Arc::clone(&matcher));
+            let is_last = bodies.len() < listing.limit;
+            let batch_matcher = Arc::clone(&matcher);
             let bodies = self.with_archived(tenant_id, bodies).await?;
             let rows = compute(move || {
-                bodies.iter().map(|body| (body.len(), matcher.check(body))).collect::<Vec<_>>()
+                let check = |(id, body): (Uuid, String)| {
+                    let instance = tables::parse_entry::<Instance>(id, &body).ok();
+                    (id, body.len(), instance.map(|instance| batch_matcher.check(instance)))
+                };
+                bodies.into_iter().map(check).collect::<Vec<_>>()
             });
-            for (size, row) in rows.await.map_err(|error| StoreError::Internal(error.to_string()))? {
-                let (number, item) = row?;
+            for (id, size, row) in rows.await.map_err(|error| StoreError::Internal(error.to_string()))? {
+                let (number, item) = match row {
+                    Some(checked) => checked,
+                    None => matcher.check(Box::pin(self.replay::<Instance>(tenant_id, id)).await?),
+                };
                 if item.is_some() && page.items.len() == limit {
                     return Ok(page);
                 }

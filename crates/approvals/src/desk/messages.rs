@@ -31,7 +31,7 @@ use crate::personnel::Deed;
 use crate::record::Method;
 use crate::refusal::Refusal;
 use crate::tables::messages::{self, DigestRow};
-use crate::tables::{self, Listing, parse};
+use crate::tables::{self, EntryKind, Listing, parse_row};
 
 /// Organizations and people that one round handles, and news of one organization.
 const TENANTS_AT_ONCE: usize = 100;
@@ -83,6 +83,11 @@ fn readers(tenant_id: TenantId, people: Vec<Person>, now: Timestamp) -> Vec<Read
     people.into_iter().filter_map(reader).collect()
 }
 
+/// A damaged digest cannot be sent. It is logged and starts again empty, so that its person gets later notifications.
+fn digest_or_empty(row: &DigestRow) -> Digest {
+    parse_row("approval_digests", row.person_id, &row.digest).unwrap_or_default()
+}
+
 impl Desk {
     /// Sets the rules for actions that carry messages. Without this call no organization can set a sender.
     pub fn send_by(&self, rules: Arc<dyn ActionRules>) {
@@ -104,7 +109,7 @@ impl Desk {
     /// The organization's sender.
     pub(super) async fn sender(&self, tenant_id: TenantId) -> Result<Option<Sender>, StoreError> {
         let kept = messages::sender(&self.0.engine, tenant_id).await?;
-        kept.map(|(sender, _)| parse(&sender)).transpose()
+        kept.map(|(sender, _)| parse_row("approval_senders", tenant_id, &sender)).transpose()
     }
 
     /// The organization's sender without secrets; `None` if it sends no messages.
@@ -163,14 +168,40 @@ impl Desk {
     /// # Errors
     /// The last failure of an organization or a person; the others have had their turn.
     pub async fn send_messages(&self, lease: Option<&Lease>) -> Result<usize, Refusal> {
-        let (mut sent, mut failure) = (0, None);
-        for tenant_id in messages::tenants_with_news(&self.0.engine, TENANTS_AT_ONCE).await? {
-            failure = self.hand_out(lease, tenant_id).await.err().or(failure);
+        let mut sent = 0;
+        let mut failure = None;
+        // Rows that fail stay at the front of their queue. Each loop reads on behind them, so that they cannot fill every round.
+        let mut failed_tenants = 0;
+        loop {
+            let offset = failed_tenants;
+            let page = messages::tenants_with_news(&self.0.engine, offset..offset + TENANTS_AT_ONCE).await?;
+            let is_last = page.len() < TENANTS_AT_ONCE;
+            for tenant_id in page {
+                if let Err(refusal) = Box::pin(self.hand_out(lease, tenant_id)).await {
+                    failed_tenants += 1;
+                    failure = Some(refusal);
+                }
+            }
+            if is_last || failed_tenants == offset {
+                break;
+            }
         }
-        for due in messages::due(&self.0.engine, self.now(), PEOPLE_AT_ONCE).await? {
-            match self.send_digest(lease, due).await {
-                Ok(is_sent) => sent += usize::from(is_sent),
-                Err(refusal) => failure = Some(refusal),
+        let mut failed_digests = 0;
+        loop {
+            let offset = failed_digests;
+            let page = messages::due(&self.0.engine, self.now(), offset..offset + PEOPLE_AT_ONCE).await?;
+            let is_last = page.len() < PEOPLE_AT_ONCE;
+            for due in page {
+                match Box::pin(self.send_digest(lease, due)).await {
+                    Ok(is_sent) => sent += usize::from(is_sent),
+                    Err(refusal) => {
+                        failed_digests += 1;
+                        failure = Some(refusal);
+                    }
+                }
+            }
+            if is_last || failed_digests == offset {
+                break;
             }
         }
         failure.map_or(Ok(sent), Err)
@@ -181,13 +212,30 @@ impl Desk {
         let (engine, now) = (&self.0.engine, self.now());
         let news = messages::news(engine, tenant_id, NEWS_AT_ONCE).await?;
         let Some(last) = news.last().map(|(number, _)| *number) else { return Ok(()) };
-        let mut news = news.iter().map(|(_, text)| parse(text)).collect::<Result<Vec<News>, _>>()?;
-        let people = self.active_people(tenant_id).await?;
-        news.extend(Box::pin(self.blocked_news(tenant_id, &news, people.clone())).await?);
+        // Damaged news have no known audience. They are logged, and deleted with the rest of their page.
+        let mut news: Vec<News> = news
+            .iter()
+            .filter_map(|(number, text)| {
+                parse_row("approval_news", format!("{tenant_id}/{number}"), text).ok()
+            })
+            .collect();
+        let mut people = Vec::new();
+        let mut is_anyone_damaged = false;
+        for (id, json) in tables::people::all(engine, tenant_id).await? {
+            match parse_row::<Person>("approval_people", id, &json) {
+                Ok(person) if person.is_active => people.push(person),
+                Ok(_) => {}
+                Err(_) => is_anyone_damaged = true,
+            }
+        }
+        // Whether nobody can approve a request is unknown while a person cannot be read.
+        if !is_anyone_damaged {
+            news.extend(Box::pin(self.blocked_news(tenant_id, &news, people.clone())).await?);
+        }
         let readers = readers(tenant_id, people, now);
         let mut digests: HashMap<AgentId, Digest> = HashMap::new();
         for row in messages::digests(engine, tenant_id).await? {
-            digests.insert(row.person_id, parse(&row.digest)?);
+            digests.insert(row.person_id, digest_or_empty(&row));
         }
         let mut changed: BTreeMap<AgentId, Digest> = BTreeMap::new();
         for news in news {
@@ -229,8 +277,9 @@ impl Desk {
         }
         let causes: HashMap<_, _> =
             of_requests.into_iter().map(|news| (news.notice.approval_id, news)).collect();
-        let mut requests: Vec<Instance> =
-            tables::find_all(&self.0.engine, tenant_id, causes.keys().copied().collect()).await?;
+        let ids = causes.keys().copied().collect();
+        let rows = tables::find_all(&self.0.engine, tenant_id, EntryKind::Approval, ids).await?;
+        let mut requests: Vec<Instance> = self.entities(tenant_id, rows).await?;
         let checked = compute(move || {
             let open = requests.iter_mut().filter(|request| request.outcome().is_none());
             blocked.extend(open.filter_map(|request| {
@@ -244,8 +293,8 @@ impl Desk {
 
     /// Makes the message of a digest, unless none of its news concerns the person any longer; returns whether it did.
     async fn send_digest(&self, lease: Option<&Lease>, due: DigestRow) -> Result<bool, Refusal> {
-        let DigestRow { tenant_id, person_id, digest, .. } = due;
-        let digest: Digest = parse(&digest)?;
+        let digest = digest_or_empty(&due);
+        let DigestRow { tenant_id, person_id, .. } = due;
         let sent_at = digest.sent_at;
         let job = self.message(tenant_id, person_id, digest).await?;
         let is_sent = job.is_some();
@@ -275,7 +324,8 @@ impl Desk {
         };
         let caller = self.acting_as(tenant_id, person, Method::Password).await?;
         let ids = digest.notices.iter().map(|notice| notice.approval_id).collect();
-        let mut readable: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
+        let rows = tables::find_all(&self.0.engine, tenant_id, EntryKind::Approval, ids).await?;
+        let mut readable: Vec<Instance> = self.entities(tenant_id, rows).await?;
         for index in (0..digest.notices.len()).rev() {
             let id = digest.notices[index].approval_id;
             if !readable.iter().any(|request| request.id == id)

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Desk;
 use crate::people::{Person, normalized, spellings};
 use crate::refusal::Refusal;
-use crate::tables::{self, parse};
+use crate::tables::{self, parse_row};
 
 /// Restricts a sign-in to one organization; without a value, all are searched.
 #[derive(Debug, Clone)]
@@ -47,6 +47,8 @@ impl Desk {
     }
 
     /// The active accounts with this login, at most one per organization, oldest first.
+    ///
+    /// A damaged account does not block the same login in other organizations. It is an error if no other account remains.
     pub(super) async fn accounts(
         &self,
         tenants: Vec<TenantId>,
@@ -54,10 +56,19 @@ impl Desk {
     ) -> Result<Vec<Account>, StoreError> {
         let spellings = spellings(login);
         let mut accounts: Vec<Account> = Vec::new();
+        let mut damage = None;
         for (tenant_id, json) in tables::people::by_login(&self.0.engine, tenants, spellings.clone()).await? {
-            accounts.push((tenant_id, parse(&json)?));
+            match parse_row::<Person>("approval_people", format!("{tenant_id}/*"), &json) {
+                Ok(person) => accounts.push((tenant_id, person)),
+                Err(error) => damage = Some(error),
+            }
         }
         accounts.retain(|(_, person)| person.is_active);
+        if let Some(error) = damage
+            && accounts.is_empty()
+        {
+            return Err(error);
+        }
         accounts.sort_by_key(|(id, person)| (*id, spellings.iter().position(|login| *login == person.login)));
         accounts.dedup_by_key(|(id, _)| *id);
         accounts.sort_by_key(|(_, person)| person.created_at);

@@ -21,7 +21,7 @@ use crate::people::{
 use crate::personnel::{Deed, DeedDetails, PERSON, PersonRecord};
 use crate::record::{Method, Roles};
 use crate::refusal::Refusal;
-use crate::tables::{self, parse};
+use crate::tables::{self, parse_row};
 use crate::wallet::{has_form_of_key, wallet_key};
 
 /// The most people of one organization: the check of a workflow's steps reads all of them.
@@ -138,7 +138,7 @@ impl Desk {
         id: AgentId,
     ) -> Result<Option<Person>, StoreError> {
         let kept = tables::person(&self.0.engine, tenant_id, id).await?;
-        kept.as_deref().map(parse).transpose()
+        kept.map(|json| parse_row("approval_people", id, &json)).transpose()
     }
 
     /// The people after a position in the order of [`Person::sort_key`] and ID.
@@ -149,7 +149,7 @@ impl Desk {
         limit: usize,
     ) -> Result<Vec<Person>, StoreError> {
         let people = tables::people::page(&self.0.engine, tenant_id, after, limit).await?;
-        people.iter().map(|person| parse(person)).collect()
+        people.iter().map(|(id, json)| parse_row("approval_people", id, json)).collect()
     }
 
     /// Everyone who may act.
@@ -165,8 +165,9 @@ impl Desk {
         part: impl Fn(Person) -> Option<T> + Send,
     ) -> Result<Vec<T>, StoreError> {
         let mut parts = Vec::new();
-        for row in tables::people(&self.0.engine, tenant_id, String::new(), u32::MAX as usize).await? {
-            parts.extend(Some(parse::<Person>(&row)?).filter(|person| person.is_active).and_then(&part));
+        for (id, json) in tables::people::all(&self.0.engine, tenant_id).await? {
+            let person: Person = parse_row("approval_people", id, &json)?;
+            parts.extend(Some(person).filter(|person| person.is_active).and_then(&part));
         }
         Ok(parts)
     }

@@ -117,14 +117,15 @@ impl Desk {
             loop {
                 let rows =
                     tables::list(&self.0.engine, tenant_id, EntryKind::Approval, listing.clone()).await?;
-                for row in &rows {
-                    let instance: Instance = tables::parse(row)?;
+                let is_last = rows.len() < PAGE_REQUESTS;
+                let instances: Vec<Instance> = self.entities(tenant_id, rows).await?;
+                for instance in &instances {
                     listing.before = Some(instance.first_number);
                     if instance.is_misrouted(&person.affiliation()) {
                         self.up_to_date(tenant_id, instance.id).await?;
                     }
                 }
-                if rows.len() < PAGE_REQUESTS {
+                if is_last {
                     break;
                 }
             }

@@ -114,9 +114,23 @@ impl Desk {
         }
     }
 
+    /// A damaged row does not postpone a deadline, because the events determine the approval.
+    async fn at_head_or_replayed(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+    ) -> Result<Option<Instance>, StoreError> {
+        match self.at_head::<Instance>(tenant_id, id).await {
+            Err(StoreError::Internal(_)) => self.replay::<Instance>(tenant_id, id).await.map(Some),
+            found => found,
+        }
+    }
+
     pub(super) async fn tick(&self, tenant_id: TenantId, id: Uuid, now: Timestamp) -> Result<bool, Refusal> {
         // The row may be behind: the approval itself tells whether it is late.
-        let Some(mut instance) = self.at_head::<Instance>(tenant_id, id).await? else { return Ok(false) };
+        let Some(mut instance) = Box::pin(self.at_head_or_replayed(tenant_id, id)).await? else {
+            return Ok(false);
+        };
         let is_due = instance.due_at().is_some_and(|due| due <= now);
         let Some(mut action) = instance.next_of_time().filter(|_| is_due) else { return Ok(false) };
         let mut clock = self.node(tenant_id, Method::Clock, "the clock".to_owned(), Roles::new());

@@ -4,6 +4,8 @@
 //! News are written with the projection's rows, and deleted in the transaction that puts them into digests. A digest is
 //! emptied in the transaction that adds the job of its message. So a crash neither loses nor repeats news.
 
+use std::ops::Range;
+
 use bowline_store::sql::{Dialect, Failure, Row, decode, dialects, only, sql};
 use bowline_store::tables::postgres::{refuse, signed};
 use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError, Tx, TxConnection};
@@ -95,10 +97,13 @@ pub(crate) async fn add_news(
     sql(forget).bind(tenant_id).bind(NEWS_MAX).execute(tx).await.map(drop)
 }
 
-/// Organizations with news that no digest has.
-pub(crate) async fn tenants_with_news(engine: &Engine, limit: usize) -> Result<Vec<TenantId>, StoreError> {
-    column(sql("SELECT DISTINCT tenant_id FROM approval_news LIMIT $1").bind(limit), engine, "tenant_id")
-        .await
+/// A page of the organizations with news that no digest has.
+pub(crate) async fn tenants_with_news(
+    engine: &Engine,
+    page: Range<usize>,
+) -> Result<Vec<TenantId>, StoreError> {
+    let select = sql("SELECT DISTINCT tenant_id FROM approval_news ORDER BY tenant_id LIMIT $1 OFFSET $2");
+    column(select.bind(page.len()).bind(page.start), engine, "tenant_id").await
 }
 
 /// An organization's oldest news, with their numbers.
@@ -119,11 +124,15 @@ pub(crate) async fn digests(engine: &Engine, tenant_id: TenantId) -> Result<Vec<
     decode(&select.bind(tenant_id).read(engine).await?, digest)
 }
 
-/// Digests whose message is due, the longest overdue first.
-pub(crate) async fn due(engine: &Engine, now: Timestamp, limit: usize) -> Result<Vec<DigestRow>, StoreError> {
+/// A page of the digests whose message is due, the longest overdue first.
+pub(crate) async fn due(
+    engine: &Engine,
+    now: Timestamp,
+    page: Range<usize>,
+) -> Result<Vec<DigestRow>, StoreError> {
     let select = "SELECT tenant_id, person_id, digest, due_at FROM approval_digests
-         WHERE due_at <= $1 ORDER BY due_at LIMIT $2";
-    decode(&sql(select).bind(now).bind(limit).read(engine).await?, digest)
+         WHERE due_at <= $1 ORDER BY due_at, person_id LIMIT $2 OFFSET $3";
+    decode(&sql(select).bind(now).bind(page.len()).bind(page.start).read(engine).await?, digest)
 }
 
 /// Writes digests in the place of those that were there, and forgets the news of an organization up to a number.

@@ -12,6 +12,8 @@ pub(crate) mod repair;
 pub(crate) mod retention;
 mod sqlite;
 
+use std::fmt::Display;
+
 use bowline_store::sql::{Failure, FromCell, Statement, by_engine, decode, dialects, only, sql};
 use bowline_store::tables::postgres::refuse;
 use bowline_store::{
@@ -134,6 +136,20 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, StoreError> {
         .map_err(|error| StoreError::damaged(format!("cannot read an approvals row: {error}")))
 }
 
+/// The JSON of the row with that key. A damaged row is logged once, so a caller that continues without it may drop the error.
+pub(crate) fn parse_row<T: DeserializeOwned>(
+    table: &str,
+    key: impl Display,
+    json: &str,
+) -> Result<T, StoreError> {
+    serde_json::from_str(json).map_err(|_| StoreError::damaged_row(table, key))
+}
+
+/// The approval or workflow in a row of the projection.
+pub(crate) fn parse_entry<E: Entity>(id: Uuid, body: &str) -> Result<E, StoreError> {
+    parse_row("approval_entries", id, body)
+}
+
 /// One column of each row that a statement reads.
 async fn column<T: FromCell>(select: Statement, engine: &Engine, name: &str) -> Result<Vec<T>, StoreError> {
     decode(&select.read(engine).await?, |row| row.get(name))
@@ -149,18 +165,20 @@ pub(crate) async fn find<E: Entity>(
         sql("SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND entry_id = $3");
     let body: Option<String> =
         column(select.bind(tenant_id).bind(E::KIND as i64).bind(id), engine, "body").await?.pop();
-    body.as_deref().filter(|body| retention::archived_id(body).is_none()).map(parse).transpose()
+    let body = body.filter(|body| retention::archived_id(body).is_none());
+    body.map(|body| parse_entry(id, &body)).transpose()
 }
 
-/// The approvals or workflows of these ids that are there, as far as the projection is.
-pub(crate) async fn find_all<E: Entity>(
+/// The IDs and JSON of these approvals or workflows, as far as the projection is. Archived approvals are absent.
+pub(crate) async fn find_all(
     engine: &Engine,
     tenant_id: TenantId,
+    kind: EntryKind,
     ids: Vec<Uuid>,
-) -> Result<Vec<E>, StoreError> {
-    let kind = E::KIND;
-    let bodies: Vec<String> = reading!(engine, bodies(tenant_id, kind, &ids))?;
-    bodies.iter().filter(|body| retention::archived_id(body).is_none()).map(|body| parse(body)).collect()
+) -> Result<Vec<(Uuid, String)>, StoreError> {
+    let mut rows: Vec<(Uuid, String)> = reading!(engine, bodies(tenant_id, kind, &ids))?;
+    rows.retain(|(_, body)| retention::archived_id(body).is_none());
+    Ok(rows)
 }
 
 /// The approval whose decision has that hash.
@@ -194,13 +212,13 @@ pub(crate) async fn counts(
     decode(&rows, |row| Ok((row.get("status")?, row.get("count")?)))
 }
 
-/// The JSON of approvals or workflows, the newest first.
+/// The IDs and JSON of approvals or workflows, the newest first.
 pub(crate) async fn list(
     engine: &Engine,
     tenant_id: TenantId,
     kind: EntryKind,
     listing: Listing,
-) -> Result<Vec<String>, StoreError> {
+) -> Result<Vec<(Uuid, String)>, StoreError> {
     if let Some((who, is_awaited)) = listing.of_readers_alone() {
         let who = who.to_vec();
         return reading!(engine, newest(tenant_id, kind, (who.as_slice(), is_awaited), &listing));
@@ -217,7 +235,7 @@ pub(crate) async fn list(
             ),
         };
         format!(
-            "SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2
+            "SELECT entry_id, body FROM approval_entries WHERE tenant_id = $1 AND kind = $2
              AND ($3{text} IS NULL OR status = $3) AND ($4{uuid} IS NULL OR workflow_id = $4)
              AND ($5{uuid} IS NULL OR requester_id = $5)
              AND ($6{text} IS NULL OR (status <> 'DRAFT' AND entry_id IN (
@@ -238,7 +256,7 @@ pub(crate) async fn list(
     if let Some((who, is_awaited)) = listing.who {
         select = select.bind(is_awaited).bind(who);
     }
-    column(select, engine, "body").await
+    decode(&select.read(engine).await?, |row| Ok((row.get("entry_id")?, row.get("body")?)))
 }
 
 /// Approvals behind a place on which time acts now, the longest overdue first. With `is_approved` they are those that are approved and

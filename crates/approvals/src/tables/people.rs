@@ -58,16 +58,16 @@ pub(crate) async fn similar_logins(
     column(select.bind(tenant_id).bind(key), engine, "login").await
 }
 
-/// The JSON of the people after a position, ordered by original login and ID.
+/// The IDs and JSON of the people after a position, ordered by original login and ID.
 pub(crate) async fn page(
     engine: &Engine,
     tenant_id: TenantId,
     (key, id): (String, AgentId),
     limit: usize,
-) -> Result<Vec<String>, StoreError> {
+) -> Result<Vec<(AgentId, String)>, StoreError> {
     let select = by_engine(|dialect| {
         format!(
-            "SELECT person FROM (
+            "SELECT person_id, person FROM (
                  SELECT person, person_id,
                      coalesce(CASE WHEN login LIKE 'openid:%' THEN {} ->> 'original_login' END, login) AS sort_key
                  FROM approval_people WHERE tenant_id = $1) AS people
@@ -75,7 +75,13 @@ pub(crate) async fn page(
             dialect.pick("person", "person::json")
         )
     });
-    column(select.bind(tenant_id).bind(key).bind(id).bind(limit), engine, "person").await
+    ids_and_people(select.bind(tenant_id).bind(key).bind(id).bind(limit), engine).await
+}
+
+/// The IDs and JSON of all people of an organization, ordered by login.
+pub(crate) async fn all(engine: &Engine, tenant_id: TenantId) -> Result<Vec<(AgentId, String)>, StoreError> {
+    let select = sql("SELECT person_id, person FROM approval_people WHERE tenant_id = $1 ORDER BY login");
+    ids_and_people(select.bind(tenant_id), engine).await
 }
 
 /// Ends everyone's sessions. The node's own rows stay, because they mark used wallet challenges.
@@ -195,6 +201,10 @@ pub(crate) async fn end_sessions(
     token_hash: Option<Hash>,
 ) -> Result<(), StoreError> {
     delete_sessions(tenant_id, id, token_hash).change(engine).await.map(drop)
+}
+
+async fn ids_and_people(select: Statement, engine: &Engine) -> Result<Vec<(AgentId, String)>, StoreError> {
+    decode(&select.read(engine).await?, |row| Ok((row.get("person_id")?, row.get("person")?)))
 }
 
 fn delete_sessions(tenant_id: TenantId, id: AgentId, token_hash: Option<Hash>) -> Statement {

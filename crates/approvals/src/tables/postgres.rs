@@ -15,7 +15,7 @@ use super::{Entry, EntryKind, Listing, Staffing};
 
 /// A page of the readers' entries, merged from each reader's newest ones.
 const NEWEST: &str =
-    "SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND first_number = ANY(ARRAY(
+    "SELECT entry_id, body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND first_number = ANY(ARRAY(
          SELECT DISTINCT newest.first_number FROM unnest($3::text[]) AS reader (name) CROSS JOIN LATERAL (
              SELECT place.first_number FROM approval_places AS place
              WHERE place.tenant_id = $1 AND place.who = reader.name AND place.is_awaited = $4
@@ -32,9 +32,9 @@ pub(super) async fn bodies(
     tenant_id: TenantId,
     kind: EntryKind,
     ids: &[Uuid],
-) -> Result<Vec<String>> {
-    let select = sqlx::query_scalar(
-        "SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND entry_id = ANY($3)",
+) -> Result<Vec<(Uuid, String)>> {
+    let select = sqlx::query_as(
+        "SELECT entry_id, body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND entry_id = ANY($3)",
     );
     select.bind(tenant_id.uuid()).bind(kind as i64).bind(ids.to_vec()).fetch_all(pool).await
 }
@@ -45,9 +45,9 @@ pub(super) async fn newest(
     kind: EntryKind,
     (who, is_awaited): (&[String], bool),
     listing: &Listing,
-) -> Result<Vec<String>> {
+) -> Result<Vec<(Uuid, String)>> {
     let (limit, offset) = (signed(listing.limit as u64), signed(listing.offset));
-    let select = sqlx::query_scalar(NEWEST).bind(tenant_id.uuid()).bind(kind as i64);
+    let select = sqlx::query_as(NEWEST).bind(tenant_id.uuid()).bind(kind as i64);
     let select = select.bind(who.to_vec()).bind(is_awaited).bind(limit).bind(offset);
     select.bind(limit.saturating_add(offset)).bind(listing.upper_bound()).fetch_all(pool).await
 }

@@ -20,6 +20,10 @@ fn text(row: &Row<'_>) -> Result<String> {
     row.get(0)
 }
 
+fn id_and_body(row: &Row<'_>) -> Result<(Uuid, String)> {
+    Ok((Uuid::from_bytes(fixed(row, 0)?), row.get(1)?))
+}
+
 fn blob(id: &[u8; 16]) -> Value {
     Value::Blob(id.to_vec())
 }
@@ -29,13 +33,14 @@ pub(super) fn bodies(
     tenant_id: TenantId,
     kind: EntryKind,
     ids: &[Uuid],
-) -> Result<Vec<String>> {
-    let sql = "SELECT body FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3";
+) -> Result<Vec<(Uuid, String)>> {
+    let sql =
+        "SELECT entry_id, body FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3";
     let mut select = connection.prepare_cached(sql)?;
     let mut bodies = Vec::with_capacity(ids.len());
     for id in ids {
         let row = (tenant_id.as_bytes(), kind as i64, id.as_bytes());
-        bodies.extend(select.query_row(row, text).optional()?);
+        bodies.extend(select.query_row(row, id_and_body).optional()?);
     }
     Ok(bodies)
 }
@@ -47,7 +52,7 @@ pub(super) fn newest(
     kind: EntryKind,
     (who, is_awaited): (&[String], bool),
     listing: &Listing,
-) -> Result<Vec<String>> {
+) -> Result<Vec<(Uuid, String)>> {
     let offset = usize::try_from(listing.offset).unwrap_or(usize::MAX);
     let count_max = signed(offset.saturating_add(listing.limit) as u64);
     let mut of_one = connection.prepare_cached(
@@ -62,11 +67,11 @@ pub(super) fn newest(
         }
     }
     let mut body = connection.prepare_cached(
-        "SELECT body FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND first_number = ?3",
+        "SELECT entry_id, body FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND first_number = ?3",
     )?;
     // A missing row is an error: a short page would read as the end of the list.
     let page = numbers.into_iter().rev().skip(offset).take(listing.limit);
-    page.map(|number| body.query_row((tenant_id.as_bytes(), kind as i64, number), text)).collect()
+    page.map(|number| body.query_row((tenant_id.as_bytes(), kind as i64, number), id_and_body)).collect()
 }
 
 pub(super) fn staffing(connection: &Connection) -> Result<Staffing> {

@@ -49,6 +49,8 @@ bowline_conformance::conformance! {
         a_message_goes_where_its_person_wants_it_now,
         an_address_turns_mail_on_unless_the_sender_was_removed,
         whoever_must_act_next_is_notified,
+        damaged_rows_do_not_stop_notifications,
+        failing_digests_do_not_starve_other_organizations,
     }
     import {
         only_a_valid_file_changes_people,
@@ -70,6 +72,7 @@ bowline_conformance::conformance! {
         a_clock_that_jumps_leaves_nothing_out_and_repeats_nothing,
         late_approvals_of_one_organization_delay_no_other,
         a_rebuild_gives_the_same_rows,
+        a_damaged_row_stops_no_list_deadline_or_projection,
     }
     outcomes {
         a_deadline_in_hours_expires_a_request_and_a_rebuild_repeats_no_outcome,

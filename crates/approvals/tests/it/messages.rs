@@ -4,9 +4,11 @@
 
 use std::sync::Arc;
 
-use bowline_approvals::{Action, Approvals, ApprovalsPart, Caller, Mailbox, NewSender, PersonChange};
-use bowline_conformance::TestDatabase;
+use bowline_approvals::{
+    Action, Approvals, ApprovalsPart, Caller, Mailbox, NewSender, PersonChange, Workflow,
+};
 use bowline_conformance::events::at;
+use bowline_conformance::{Engine, TestDatabase};
 use bowline_deliveries::tables::JobFilter;
 use bowline_deliveries::{Config, Deliveries, Dependencies};
 use bowline_projection::Projector;
@@ -216,4 +218,61 @@ pub(crate) async fn an_address_turns_mail_on_unless_the_sender_was_removed(datab
         assert_eq!(owners.owner(bob.uuid()).await.unwrap().is_some(), is_notified, "{address}");
         rig.desk.set_sender(&admin, None).await.unwrap();
     }
+}
+
+/// Sets up an organization in which only bob gets messages. Returns its requester and its workflow.
+async fn notifying_bob(rig: &Rig) -> (Caller, Workflow) {
+    with_deliveries(rig);
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let bob = rig.person("bob", &["APPROVER"]).await;
+    rig.person("cat", &["APPROVER"]).await;
+    let workflow = rig.publish().await;
+    rig.desk.set_sender(&rig.sign_in("admin").await, email()).await.unwrap();
+    rig.desk.choose_messages(&bob, mailbox(json!({ "email": "bob@x.example" }))).await.unwrap();
+    (ann, workflow)
+}
+
+pub(crate) async fn damaged_rows_do_not_stop_notifications(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (ann, workflow) = Box::pin(notifying_bob(&rig)).await;
+    rig.submitted(&ann, &workflow).await;
+    assert_eq!(sent(&rig).await.0, 1);
+
+    rig.submitted(&ann, &workflow).await;
+    caught_up(&rig).await;
+    database.execute("UPDATE approval_news SET news = '{'").await;
+    rig.submitted(&ann, &workflow).await;
+    caught_up(&rig).await;
+    database.execute("UPDATE approval_digests SET digest = '{'").await;
+    database.execute("UPDATE approval_entries SET body = '{'").await;
+    database.execute("UPDATE approval_people SET person = '{' WHERE login = 'cat'").await;
+
+    let (count, texts) = sent(&rig).await;
+    assert_eq!(count, 1);
+    assert_eq!(texts[1].matches("A printer is awaiting").count(), 1, "{texts:?}");
+}
+
+pub(crate) async fn failing_digests_do_not_starve_other_organizations(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (ann, workflow) = Box::pin(notifying_bob(&rig)).await;
+    rig.submitted(&ann, &workflow).await;
+    caught_up(&rig).await;
+    let (id, long_ago) = match database.engine() {
+        Engine::Sqlite => ("CAST(printf('%016d', n) AS BLOB)", "1"),
+        Engine::Postgres => ("md5(n::text)::uuid", "to_timestamp(1)"),
+    };
+    // A full page of older digests, each of an organization whose sender is damaged.
+    let copies = "WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < 100)";
+    let damage = format!(
+        "{copies} INSERT INTO approval_senders (tenant_id, sender, told_number) SELECT {id}, '{{', 0 FROM copies;
+         {copies} INSERT INTO approval_digests (person_id, tenant_id, digest, due_at)
+         SELECT {id}, {id}, '{{', {long_ago} FROM copies"
+    );
+    database.execute(&damage).await;
+
+    assert_eq!(rig.desk.send_messages(None).await.unwrap_err().status(), 500);
+    database.execute("DELETE FROM approval_digests WHERE digest = '{'").await;
+    let (count, texts) = sent(&rig).await;
+    assert_eq!(count, 0, "the round that failed has already sent it");
+    assert_eq!(texts.len(), 1);
 }

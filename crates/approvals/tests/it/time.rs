@@ -132,3 +132,23 @@ pub(crate) async fn a_rebuild_gives_the_same_rows(database: Arc<TestDatabase>) {
     let error = rig.desk.instance(&cat, before[0].id).await.unwrap_err();
     assert!(format!("{error:?}").contains("DATABASE_ERROR"), "{error:?}");
 }
+
+pub(crate) async fn a_damaged_row_stops_no_list_deadline_or_projection(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ids = waiting(&rig, 2).await;
+    let bob = rig.sign_in("bob").await;
+    let damage = "UPDATE approval_entries SET body = '{'
+         WHERE first_number = (SELECT max(first_number) FROM approval_entries)";
+    database.execute(damage).await;
+
+    let inbox = rig.desk.inbox(&bob, 10).await.unwrap();
+    let listed: Vec<Uuid> = inbox.iter().map(|request| request.id).collect();
+    assert_eq!(listed, [ids[1], ids[0]]);
+    assert_eq!(rig.desk.instance(&bob, ids[1]).await.unwrap_err().status(), 500);
+
+    rig.clock.set(days(8));
+    assert_eq!(rig.desk.let_time_pass().await.unwrap(), 2);
+    caught_up(&rig).await;
+    let ann = rig.sign_in("ann").await;
+    assert!(rig.desk.instance(&ann, ids[1]).await.unwrap().is_late, "the projection has replaced the row");
+}
