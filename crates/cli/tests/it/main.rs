@@ -231,7 +231,6 @@ on_both! {
     native_actions {
         loops_invalid_events_and_overspending_become_dead_letters,
         agents_receive_events_and_act_within_their_grants,
-        the_outcome_of_an_endpoint_names_the_endpoint,
     }
     node_events {
         clients_cannot_use_the_nodes_stores_and_signers,

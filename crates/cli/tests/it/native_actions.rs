@@ -109,19 +109,3 @@ pub(crate) async fn agents_receive_events_and_act_within_their_grants(site: Arc<
     let removed = shop.api().ask("DELETE", "/api/v1/agents/clerk?force=true", "").await;
     assert_eq!((removed.status, triggers().await), (204, 3), "{}", removed.text);
 }
-
-pub(crate) async fn the_outcome_of_an_endpoint_names_the_endpoint(site: Arc<TestSite>) {
-    let shop = Shop::open(&site, "").await;
-    let config = json!({ "url": shop.receiver.url("/books"), "record_outcome": true, "signing_secrets": [crate::apply::SECRET] });
-    let action = json!({ "action_type": "endpoint", "config": { "endpoint": "books" } });
-    let condition = json!({ "condition_type": "event_type_equals", "value": "paid" });
-    let file = json!({
-        "endpoints": [{ "name": "books", "config": config }],
-        "triggers": [{ "name": "report", "registry": "line", "conditions": [condition], "actions": [action] }],
-    });
-    site.write("books.json", file.to_string());
-    shop.run(&["apply", "-f", "books.json"]).await.must(0);
-    let outcome = shop.until_step(&shop.append("paid", json!({})).await, "delivery.succeeded").await;
-    let summary = shop.steps(&outcome).await[1]["summary"].to_string();
-    assert!(summary.contains("The endpoint `books` delivered it"), "{summary}");
-}

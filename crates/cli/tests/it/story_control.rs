@@ -1,4 +1,4 @@
-//! The status, list, cancellation and retry of stories; joined events; named actions of hosted agents and over MCP.
+//! The status, list, cancellation and retry of stories; joined events; named actions of hosted agents.
 //!
 //! The whole-product test covers them on several nodes.
 
@@ -22,7 +22,6 @@ on_both! {
         joined_events_are_proven_and_survive_the_erasure_of_their_cause,
         cancelling_ends_approvals_and_blocks_actions_and_tools,
         agents_wait_for_approvals_across_a_crash,
-        mcp_offers_actions_without_agents,
     }
     chain_payments { a_rejected_bridge_write_is_a_problem_of_its_story, }
 }
@@ -343,52 +342,5 @@ pub(crate) async fn agents_wait_for_approvals_across_a_crash(site: Arc<TestSite>
     assert_eq!(
         Vec::from_iter(org.receiver.received().iter().map(|request| request.json()["amount"].clone())),
         [5, 5, 102]
-    );
-}
-
-pub(crate) async fn mcp_offers_actions_without_agents(site: Arc<TestSite>) {
-    let org = Organization::open(&site, false).await;
-    let rpc = async |api: &Api, method: &str, params: Value| -> Value {
-        let message = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        let response = api
-            .and("content-type", "application/json")
-            .and("accept", "application/json, text/event-stream")
-            .post("/api/v1/mcp", message.to_string())
-            .await;
-        let data = response
-            .text
-            .lines()
-            .rev()
-            .find_map(|line| line.strip_prefix("data: "))
-            .unwrap_or(&response.text);
-        assert_eq!(response.status, 200, "{data}");
-        serde_json::from_str::<Value>(data).unwrap()["result"].take()
-    };
-    let (writer, reader) = (org.key_with(json!({})).await, org.key_with(json!({ "readOnly": true })).await);
-    assert_eq!(rpc(&reader, "tools/list", json!({})).await["tools"], json!([]));
-    assert_eq!(
-        rpc(&writer, "tools/list", json!({})).await["tools"][0]["inputSchema"]["required"],
-        json!(["idempotency_key"])
-    );
-    let refund = async |arguments: Value| {
-        rpc(&writer, "tools/call", json!({ "name": "refund", "arguments": arguments })).await
-    };
-    let poll =
-        async || refund(json!({ "amount": 140, "idempotency_key": "a" })).await["structuredContent"].take();
-    let call = poll().await;
-    assert_eq!(call["state"], "awaiting_approval");
-    for invalid in [
-        json!({ "amount": 1 }),
-        json!({ "amount": 1, "idempotency_key": "a" }),
-        json!({ "to": 1, "idempotency_key": "b" }),
-    ] {
-        assert_eq!(refund(invalid).await["isError"], true);
-    }
-    until(async || org.ids("&status=awaiting_approval").await.len() == 1).await;
-    org.decide(&text(&call["id"]), json!({ "toState": 10 })).await;
-    until(async || poll().await["state"] == "succeeded").await;
-    assert_eq!(
-        Vec::from_iter(org.receiver.received().iter().map(|request| request.json())),
-        [json!({ "amount": 140 })]
     );
 }

@@ -1,5 +1,5 @@
 //! What the node's crate does with whole stores, on both engines: auditing them, backing them up, bringing them
-//! back.
+//! back. [`subsystems`] tests the subsystems that need a whole node.
 //!
 //! A test is an async function of a [`database::Engine`]; `on_engines!` makes `sqlite::name` and `postgres::name` of it.
 
@@ -16,6 +16,7 @@ mod error_codes;
 mod revocations;
 mod settings;
 mod sources;
+mod subsystems;
 mod upgrades;
 
 bowline_conformance::on_engines! {

@@ -1,0 +1,36 @@
+//! Subsystems that need the whole node, tested in process through its HTTP interface.
+//!
+//! A test is an async function of an `Arc<TestDatabase>` that starts a [`rig::Rig`]. Tests that kill a process, restore a
+//! backup or read the output of a command belong to the `cli` crate.
+
+/// Defines the tests `sqlite::name` and `postgres::name` for each named async function of the calling module.
+macro_rules! on_both_stores {
+    ($($name:ident,)*) => {
+        mod sqlite {
+            $(
+                #[test]
+                fn $name() {
+                    crate::subsystems::rig::run(bowline_conformance::Engine::Sqlite, super::$name);
+                }
+            )*
+        }
+
+        mod postgres {
+            $(
+                #[test]
+                fn $name() {
+                    crate::subsystems::rig::run(bowline_conformance::Engine::Postgres, super::$name);
+                }
+            )*
+        }
+    };
+}
+
+mod actions;
+mod causation;
+mod checkpoints;
+mod erasure;
+mod inbound;
+mod receiver;
+mod rig;
+mod stories;
