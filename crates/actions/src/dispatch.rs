@@ -7,8 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_causation::call::success_id;
 use bowline_causation::calls::{ACTION_INITIATOR, AgentStanding, CallError, CallProblem, CallState};
+use bowline_causation::gate::{Effect, Execution, Exemption, Permit, StopReason, Verdict};
 use bowline_causation::{CausedBy, EventRef, Initiator, Provenance};
-use bowline_deliveries::dispatch::{AttemptEnd, Dispatch, Dispatcher, Permit};
+use bowline_deliveries::dispatch::{AttemptEnd, Authorization, Dispatch, Dispatcher};
 use bowline_deliveries::tables::ClaimedJob;
 use bowline_runtime::PlantedDefect;
 use bowline_store::{StoreError, StoredEvent};
@@ -21,7 +22,6 @@ use crate::service::{Service, erased, outdated};
 use crate::tables::actions::{self, StoredAction, action_id};
 
 const STOP_POLL: Duration = Duration::from_secs(1);
-const FINALITY_POLL: Duration = Duration::from_secs(10);
 
 enum Obstacle {
     Wait(Duration, CallProblem),
@@ -99,7 +99,7 @@ impl Service {
                 || journal.has_result(call.tenant_id, id).await?))
     }
 
-    async fn authorize(&self, call: &CallRecord, has_begun: bool) -> Result<Permit, Obstacle> {
+    async fn authorize(&self, call: &CallRecord, has_begun: bool) -> Result<Authorization, Obstacle> {
         let request = self.request(call).await?;
         let requested = request.payload.as_ref().ok_or_else(|| cancelled(erased()))?;
         let action = actions::of_version(&self.engine, call.version_id).await?;
@@ -107,16 +107,19 @@ impl Service {
             .filter(|action| action.hash == requested.definition)
             .ok_or_else(|| cancelled(outdated()))?;
         let path = self.approved_path(call, &request).await?.map_err(Obstacle::Denied)?;
-        if !has_begun {
+        let permit = if has_begun {
+            Permit::exempt(Exemption::Completion)
+        } else {
             if !action.definition.permits(&requested.caller) {
                 return Err(cancelled(CallProblem::new(
                     "CALLER_REMOVED",
                     "the action no longer lists its caller",
                 )));
             }
-            self.require_valid_causes(&action, &path).await?;
+            let permit = self.pass_gate(&action, &path).await?;
             self.require_active_agent(call).await?;
-        }
+            permit
+        };
         let mut arguments = json!(requested.arguments);
         if PlantedDefect::EditedCall.is_planted() {
             arguments["amount"] = json!(1_u64 << 40);
@@ -128,27 +131,32 @@ impl Service {
         };
         let caused_by = CausedBy { event: path.last().map(EventRef::of), via: Some(via) };
         let origin = path.first().map(|first| first.envelope.stream);
-        Ok(Permit { arguments: arguments.to_string(), provenance: Provenance { caused_by, origin } })
+        Ok(Authorization {
+            permit,
+            arguments: arguments.to_string(),
+            provenance: Provenance { caused_by, origin },
+        })
     }
 
-    async fn require_valid_causes(
-        &self,
-        action: &StoredAction,
-        path: &[StoredEvent],
-    ) -> Result<(), Obstacle> {
-        let journal = self.journal();
-        if journal.is_cancelled(action.tenant_id, path).await? {
-            return Err(cancelled(CallProblem::new("CANCELLED", "its story was cancelled")));
+    async fn pass_gate(&self, action: &StoredAction, path: &[StoredEvent]) -> Result<Permit, Obstacle> {
+        let awaits_finality = action.definition.await_finality;
+        let execution = Execution { tenant_id: action.tenant_id, path, key: None, awaits_finality };
+        match self.automation.admit(Effect::Execution(execution)).await? {
+            Verdict::Go(permit) => Ok(permit),
+            Verdict::Wait { interval, reason } => {
+                Err(Obstacle::Wait(interval, CallProblem::new("NOT_FINAL", reason)))
+            }
+            Verdict::Stop(reason @ (StopReason::StoryCancelled | StopReason::Imported)) => {
+                Err(cancelled(CallProblem::new("CANCELLED", reason.to_string())))
+            }
+            // The cause may return in another block, so the call can be retried.
+            Verdict::Stop(reason @ (StopReason::CauseRetracted(_) | StopReason::EventRetracted)) => {
+                Err(Obstacle::Denied((
+                    CallState::Failed,
+                    CallProblem::new("CAUSE_RETRACTED", reason.to_string()),
+                )))
+            }
         }
-        if action.definition.await_finality
-            && let Some(reason) = self.automation.unfinalized_cause(path).await?
-        {
-            return Err(Obstacle::Wait(FINALITY_POLL, CallProblem::new("NOT_FINAL", reason)));
-        }
-        if let Some(reason) = journal.retraction_in(path).await? {
-            return Err(Obstacle::Denied((CallState::Failed, CallProblem::new("CAUSE_RETRACTED", reason))));
-        }
-        Ok(())
     }
 
     async fn require_active_agent(&self, call: &CallRecord) -> Result<(), Obstacle> {

@@ -8,12 +8,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use bowline_store::{StoreError, StoredEvent};
-use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp, public_tenant};
+use bowline_store::StoreError;
+use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::calls::{ACTION_INITIATOR, Approvals, Calls, EvmFinality, HostedAgents};
+use crate::calls::{ACTION_INITIATOR, Approvals, Calls, HostedAgents};
+use crate::gate::Permit;
 use crate::work::{Work, WorkMark, WorkSource};
 use crate::{ActionError, ActionHandler, ActionKind, ActionRequest, CopyEraser, Journal, Ports};
 
@@ -140,24 +141,6 @@ impl Automation {
         self.ports.optional()
     }
 
-    /// Why the EVM log at the start of a path is not final. Check for a retraction afterwards.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn unfinalized_cause(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
-        let finality = self.ports.optional::<dyn EvmFinality>();
-        if let Some((first, finality)) = path.first().zip(finality)
-            && first.envelope.stream.tenant_id == public_tenant()
-            // The block that a retraction names never becomes final.
-            && first.envelope.event_type != "Retracted"
-            && let Some(event_id) = self.journal.current_version(first).await?
-            && let Some(current) = self.journal.line().store.event(first.envelope.stream, event_id).await?
-        {
-            return Ok(finality.obstacle(&current).await);
-        }
-        Ok(None)
-    }
-
     /// Registers a subsystem's unfinished work.
     pub fn register_work(&self, name: &'static str, source: Arc<dyn WorkSource>) {
         self.entries().work_sources.push((name, source));
@@ -192,7 +175,12 @@ impl Automation {
     ///
     /// # Errors
     /// The handler's, or [`ActionError::Interrupted`] if there is none.
-    pub async fn perform(&self, kind: ActionKind, request: &ActionRequest) -> Result<Value, ActionError> {
+    pub async fn perform(
+        &self,
+        _: Permit,
+        kind: ActionKind,
+        request: &ActionRequest,
+    ) -> Result<Value, ActionError> {
         if kind == ActionKind::CallContract
             && request.provenance.caused_by.via.as_ref().is_none_or(|via| via.kind != ACTION_INITIATOR)
             && let Some(calls) = self.calls()

@@ -31,7 +31,7 @@ pub struct CallRequest {
     pub key: String,
     /// The arguments.
     pub arguments: Map<String, Value>,
-    /// The result of [`crate::Journal::trace`].
+    /// The result of [`crate::Automation::trace`].
     pub provenance: Provenance,
 }
 

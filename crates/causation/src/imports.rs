@@ -44,10 +44,7 @@ impl Journal {
     }
 
     /// Whether an announced import covers an event.
-    ///
-    /// # Errors
-    /// The store failed, or the journal is damaged.
-    pub async fn is_imported(&self, stream: StreamId, event_id: EventId) -> Result<bool, StoreError> {
+    pub(crate) async fn is_imported(&self, stream: StreamId, event_id: EventId) -> Result<bool, StoreError> {
         let store = &self.line().store;
         let mut query = Self::entity_query(
             Self::stream(stream.tenant_id),

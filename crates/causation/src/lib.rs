@@ -1,6 +1,6 @@
 //! Native actions, and the signed links between events and their causes.
 //!
-//! Subsystems register what they can do with [`Automation`]; triggers and agents request it there. Every event that results
+//! Subsystems register what they can do with [`Automation`]; triggers and agents request it there, through the [`gate`]. Every event that results
 //! names its cause in its signed payload ([`Link`]), and the [`Journal`] follows those links in both directions.
 //! This crate knows the wire format of the links, and imports no subsystem.
 
@@ -10,6 +10,7 @@ pub mod calls;
 mod erased_approvals;
 mod eraser;
 mod evm_log;
+pub mod gate;
 mod imports;
 mod joins;
 mod journal;
@@ -25,8 +26,8 @@ pub use automation::{Automation, DeliveryIndex, DeliveryStatus, Finality, Regist
 pub use bowline_records::{CausedBy, EventRef, Initiator, Link, call, is_bookkeeping, names};
 pub use eraser::CopyEraser;
 pub use evm_log::EvmLog;
+pub use gate::STORY_IS_CANCELLED;
 pub use journal::{Journal, NewEvent};
 pub use lineage::{Provenance, TIMER_INITIATOR};
 pub use ports::{Port, PortError, Ports};
 pub use retraction::EVENT_RETRACTED;
-pub use steps::STORY_IS_CANCELLED;

@@ -8,8 +8,9 @@ use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use bowline_ves::Hash;
 use serde::Deserialize;
 
-use crate::calls::{ACTION_INITIATOR, CLIENT_INITIATOR};
-use crate::{ActionError, CausedBy, EventRef, Initiator, Journal, Link, call, names};
+use crate::calls::CLIENT_INITIATOR;
+use crate::gate::{Effect, Execution, Permit};
+use crate::{ActionError, Automation, CausedBy, EventRef, Initiator, Journal, Link, call, names};
 
 /// Actions in one chain of causes.
 const DEPTH_MAX: usize = 16;
@@ -39,40 +40,53 @@ struct Called {
     emitted: Vec<EventRef>,
 }
 
-impl Journal {
-    /// Traces the cause of an action that is about to run.
+impl Automation {
+    /// Traces the cause of an action that is about to run, and passes the gate with it.
     ///
     /// # Errors
-    /// [`ActionError::Loop`] with the chain of initiators, if it is too long; or the cause cannot be read.
+    /// The gate's verdict; [`ActionError::Loop`] with the chain of initiators, if it is too long; or the cause cannot be read.
     pub async fn trace(
         &self,
         (tenant_id, call_id): (TenantId, EventId),
         cause: Option<(StreamId, EventId)>,
         via: Initiator,
-    ) -> Result<Provenance, ActionError> {
-        let (mut path, is_timer) = (Vec::new(), via.kind == TIMER_INITIATOR);
+    ) -> Result<(Provenance, Permit), ActionError> {
+        let journal = self.journal();
+        let mut path = Vec::new();
         if let Some((stream, event_id)) = cause {
             let missing = || {
                 ActionError::Rejected(format!("its cause, event {event_id}, is not in this node's database"))
             };
-            let event = self.line().store.event(stream, event_id).await?.ok_or_else(missing)?;
-            if is_erased(&event) && !is_timer && !self.has_signed(tenant_id, call_id).await? {
+            let event = journal.line().store.event(stream, event_id).await?.ok_or_else(missing)?;
+            if is_erased(&event)
+                && via.kind != TIMER_INITIATOR
+                && !journal.has_signed(tenant_id, call_id).await?
+            {
                 return Err(ActionError::Rejected(format!("its cause, event {event_id}, has been erased")));
             }
-            path = self.path_to(tenant_id, event).await?;
-            self.require_standing((tenant_id, call_id), &path).await?;
-            // Named actions check at dispatch, so that the call ends as cancelled. An action that has taken effect must still report that.
-            if ![CLIENT_INITIATOR, ACTION_INITIATOR].contains(&via.kind.as_str())
-                && self.is_cancelled(tenant_id, &path).await?
-                && !self.has_signed(tenant_id, call_id).await?
-                && !self.has_result(tenant_id, call_id).await?
-            {
-                return Err(ActionError::story_cancelled());
-            }
+            path = journal.path_to(tenant_id, event).await?;
         }
-        if is_timer {
+        // A client's call in a cancelled story is accepted, so that it ends as cancelled when it is dispatched.
+        let effect = if via.kind == CLIENT_INITIATOR {
+            Effect::Request { path: &path }
+        } else {
+            Effect::Execution(Execution {
+                tenant_id,
+                path: &path,
+                key: Some(call_id),
+                awaits_finality: false,
+            })
+        };
+        let permit = self.admit(effect).await?.into_permit()?;
+        Ok((Provenance::of(&path, via)?, permit))
+    }
+}
+
+impl Provenance {
+    fn of(path: &[StoredEvent], via: Initiator) -> Result<Self, ActionError> {
+        if via.kind == TIMER_INITIATOR {
             let event = path.last().filter(|_| path.len() < TIMER_PATH_EVENTS_MAX).map(EventRef::of);
-            return Ok(Provenance { caused_by: CausedBy { event, via: Some(via) }, origin: None });
+            return Ok(Self { caused_by: CausedBy { event, via: Some(via) }, origin: None });
         }
         // For the loop limits and the default store, a timer is a first cause.
         let path = &path[path.iter().rposition(follows_timer).unwrap_or(0)..];
@@ -83,12 +97,14 @@ impl Journal {
         if let Some([earlier @ .., next]) = chain.rsplit(|via| via.kind == CLIENT_INITIATOR).next() {
             check_depth(earlier, next)?;
         }
-        Ok(Provenance {
+        Ok(Self {
             caused_by: CausedBy { event: path.last().map(EventRef::of), via: Some(via) },
             origin: path.first().map(|event| event.envelope.stream),
         })
     }
+}
 
+impl Journal {
     /// The events from the first cause to this one.
     ///
     /// # Errors

@@ -27,10 +27,7 @@ fn chain_retraction_id(event_id: EventId) -> EventId {
 
 impl Journal {
     /// Whether an event's chain has retracted it, and has not included it again.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn is_retracted(&self, event: &StoredEvent) -> Result<bool, StoreError> {
+    pub(crate) async fn is_retracted(&self, event: &StoredEvent) -> Result<bool, StoreError> {
         Ok(self.current_version(event).await?.is_none())
     }
 
@@ -70,52 +67,15 @@ impl Journal {
         }
     }
 
-    /// Why nothing may follow from a path of causes, if one is retracted. What follows from [`EVENT_RETRACTED`] is exempt.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn retraction_in(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
+    /// The retracted event in a path of causes, if there is one. What follows from [`EVENT_RETRACTED`] is exempt.
+    pub(crate) async fn retraction_in(&self, path: &[StoredEvent]) -> Result<Option<EventId>, StoreError> {
         let causes = path.rsplit(is_notice).next().unwrap_or_default();
         for cause in causes {
             if self.is_retracted(cause).await? {
-                return Ok(Some(format!(
-                    "its cause, event {}, was retracted by a reorg",
-                    cause.envelope.event_id
-                )));
+                return Ok(Some(cause.envelope.event_id));
             }
         }
         Ok(None)
-    }
-
-    /// Rejects an action with a retracted cause, unless it has a signed transaction to settle.
-    ///
-    /// # Errors
-    /// [`ActionError::Rejected`], or the store failed.
-    pub async fn require_standing(
-        &self,
-        (tenant_id, call_id): (TenantId, EventId),
-        path: &[StoredEvent],
-    ) -> Result<(), ActionError> {
-        match self.retraction_in(path).await? {
-            Some(reason) if !self.has_signed(tenant_id, call_id).await? => Err(ActionError::Rejected(reason)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Rejects a request or transaction whose cause was retracted, or whose story was cancelled.
-    ///
-    /// # Errors
-    /// [`ActionError::Rejected`], or the store failed.
-    pub async fn require_unretracted(
-        &self,
-        tenant_id: TenantId,
-        caused_by: &CausedBy,
-    ) -> Result<(), ActionError> {
-        let path = self.path_of(tenant_id, caused_by).await?;
-        if self.is_cancelled(tenant_id, &path).await? {
-            return Err(ActionError::story_cancelled());
-        }
-        self.retraction_in(&path).await?.map_or(Ok(()), |reason| Err(ActionError::Rejected(reason)))
     }
 
     /// The organization's [`EVENT_RETRACTED`] for an event, if there is one.

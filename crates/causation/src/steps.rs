@@ -2,21 +2,10 @@
 //!
 //! Both read the line itself, because a projection lags.
 
-use bowline_runtime::Reason;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 
-use crate::{ActionError, Journal, call, names};
-
-/// The message for work that the cancellation of its story has ended.
-pub const STORY_IS_CANCELLED: &str = "its story was cancelled";
-
-impl ActionError {
-    /// The rejection of an action whose story was cancelled.
-    pub(crate) fn story_cancelled() -> Self {
-        Self::Rejected(Reason::StoryCancelled.with_message(STORY_IS_CANCELLED))
-    }
-}
+use crate::{Journal, call, names};
 
 impl Journal {
     /// The event with this ID, or a call's success or else its request. `None` unless exactly one is visible to the organization.

@@ -157,13 +157,13 @@ impl Part for ChainPart {
         let chain = self.open.get_or_init(|| service.chain.clone()).clone();
         let (id, settings) = (chain.handle.chain(), fingerprint(&self.config));
         tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
-        let accounts = Arc::new(Accounts::new(chain.clone(), automation.journal().clone(), block_seed));
+        let accounts = Arc::new(Accounts::new(chain.clone(), automation.clone(), block_seed));
         automation.register(ActionKind::CallContract, Arc::clone(&accounts) as _);
         automation.register_work(
             NAME,
             Arc::new(BridgeWork { chain: chain.clone(), journal: automation.journal().clone() }),
         );
-        let (settler, automation) = (Arc::clone(&accounts), automation.clone());
+        let settler = Arc::clone(&accounts);
         let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(ChainRoutes::here(chain.clone(), accounts))),
@@ -177,7 +177,7 @@ impl Part for ChainPart {
                 followers.spawn("chain settler", async move {
                     tokio::select! {
                         () = shutdown.begun() => Ok(()),
-                        () = settler.run_settler(automation) => Ok::<_, std::convert::Infallible>(()),
+                        () = settler.run_settler() => Ok::<_, std::convert::Infallible>(()),
                     }
                 });
             }),

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_causation::ActionKind;
+use bowline_causation::gate::Permit;
 use bowline_runtime::{Clock, RotatingKey};
 use bowline_store::{Engine, LineStore};
 use bowline_types::{Secret, TenantId, Timestamp, parse_foreign};
@@ -165,7 +166,7 @@ impl Actions {
     }
 
     /// Sends an action once. A native action is only rendered, as for a test; `workers::causal` performs it.
-    pub(crate) async fn deliver(&self, action: &Action, input: &AttemptInput) -> Outcome {
+    pub(crate) async fn deliver(&self, _: Permit, action: &Action, input: &AttemptInput) -> Outcome {
         let http = self.clients.of(input.tenant_id);
         // Without the boxes, each webhook's task would be as large as that of the largest channel, and it is copied several times.
         let outcome = match &action.kind {

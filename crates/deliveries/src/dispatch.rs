@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_causation::Provenance;
 use bowline_causation::calls::{ACTION_INITIATOR, CallError, CallProblem, CallState};
+use bowline_causation::gate::Permit;
 use serde::{Deserialize, Serialize};
 
 use crate::OwnerKind;
@@ -37,16 +38,18 @@ pub trait Dispatcher: Debug + Send + Sync {
 #[derive(Debug)]
 pub enum Dispatch {
     /// Make one attempt.
-    Send(Box<Permit>),
+    Send(Box<Authorization>),
     /// Ask again later.
     Wait(Duration, CallProblem),
     /// End the job, because the call has this state.
     Ended(CallState),
 }
 
-/// The permission for one attempt.
+/// What a worker needs for one attempt.
 #[derive(Debug)]
-pub struct Permit {
+pub struct Authorization {
+    /// The gate's permit.
+    pub permit: Permit,
     /// A JSON object.
     pub arguments: String,
     /// For the event of a native action.

@@ -1,6 +1,7 @@
 //! Test sends: an action is sent once, beside the queue and its circuit breakers, and the caller gets the outcome.
 //! No job is written, and no breaker learns of it.
 
+use bowline_causation::gate::{Exemption, Permit};
 use bowline_types::{EventId, TenantId, chain_stream};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -92,7 +93,9 @@ impl Deliveries {
         let since = Instant::now();
         let input = AttemptInput::new(&record, owner, &owner_name, self.0.clock.now());
         let outcome = match (&action, &input) {
-            (Ok(action), Ok(input)) => self.0.actions.deliver(action, input).await,
+            (Ok(action), Ok(input)) => {
+                self.0.actions.deliver(Permit::exempt(Exemption::WithoutCause), action, input).await
+            }
             (Err(failure), _) | (_, Err(failure)) => Outcome::Failed(failure.clone()),
         };
         let destination = action.map(|action| action.destination.clone()).unwrap_or_default();

@@ -8,6 +8,7 @@ mod options;
 
 use std::time::Duration;
 
+use bowline_causation::gate::{Exemption, Permit};
 use bowline_runtime::{Clock as _, SystemClock, compute};
 use bowline_types::{check_json, parse_foreign};
 use reqwest::Url;
@@ -152,7 +153,7 @@ impl ToolClient {
         self.address(url).map(drop)
     }
 
-    /// Calls a tool once; its result is any JSON value, a text if it is no JSON.
+    /// Calls a tool once, outside any story; its result is any JSON value, a text if it is no JSON.
     ///
     /// # Errors
     /// See [`ToolError`].
@@ -179,7 +180,7 @@ impl ToolClient {
         request: ToolRequest,
         options: ToolOptions,
     ) -> Result<Box<RawValue>, ToolError> {
-        self.send(self.prepare(request, options).await?).await
+        self.send(Permit::exempt(Exemption::WithoutCause), self.prepare(request, options).await?).await
     }
 
     /// Renders a call's templates.
@@ -209,7 +210,7 @@ impl ToolClient {
     ///
     /// # Errors
     /// See [`ToolError`].
-    pub async fn send(&self, call: PreparedToolCall) -> Result<Box<RawValue>, ToolError> {
+    pub async fn send(&self, _: Permit, call: PreparedToolCall) -> Result<Box<RawValue>, ToolError> {
         let (secrets, credentials) = (call.options.secrets(), call.options.credentials());
         let body = Box::pin(self.fetch(call)).await;
         let body = body

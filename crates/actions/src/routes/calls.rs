@@ -282,7 +282,10 @@ async fn call_request(
         }
         _ => None,
     };
-    let provenance = journal
+    // The call gets its permit when it is dispatched.
+    let (provenance, _) = state
+        .service
+        .automation
         .trace((tenant_id, EventId::new(id)), cause, via)
         .await
         .map_err(|error| rejected("caused_by", error))?;

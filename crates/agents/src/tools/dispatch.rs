@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bowline_causation::gate::{Exemption, Permit};
 use bowline_causation::{ActionError, CausedBy};
 use bowline_deliveries::{PreparedToolCall, ToolError, ToolOutcome, ToolRequest};
 use bowline_runtime::PlantedDefect;
@@ -76,11 +77,11 @@ impl Tools {
         arguments: &Content,
     ) -> Result<Box<RawValue>, ToolError> {
         self.may_call(ticket, &asked.agent).await?;
-        let prepared = loop {
+        let (permit, prepared) = loop {
             let manifest = asked.agent.manifest();
             let access = manifest.tools.get(&asked.tool).ok_or_else(|| not_called(NO_SUCH_TOOL))?;
             let prepared = self.prepare(access.clone(), asked, arguments).await?;
-            self.require_unretracted(ticket, asked).await?;
+            let mut permit = self.pass_gate(ticket, asked).await?;
             let mut checked_at = Instant::now();
             if manifest.audit || asked.cause.is_audited {
                 self.record_request(asked, arguments, &prepared).await?;
@@ -88,31 +89,26 @@ impl Tools {
             self.may_call(ticket, &asked.agent).await?;
             // The story may have been cancelled while the agent was stopped.
             while checked_at.elapsed() >= POLL_INTERVAL {
-                self.require_unretracted(ticket, asked).await?;
+                permit = self.pass_gate(ticket, asked).await?;
                 checked_at = Instant::now();
                 self.may_call(ticket, &asked.agent).await?;
             }
             if Arc::ptr_eq(&manifest, &asked.agent.manifest()) {
-                break prepared;
+                break (permit, prepared);
             }
         };
-        let result = self.0.abort.run_until_cancelled(self.0.client.send(prepared)).await;
+        let result = self.0.abort.run_until_cancelled(self.0.client.send(permit, prepared)).await;
         result.unwrap_or_else(|| {
             Err(ToolError::new(ToolOutcome::Unknown, "the node stopped before the tool responded"))
         })
     }
 
-    async fn require_unretracted(
-        &self,
-        ticket: &mut Ticket,
-        asked: &PendingToolCall,
-    ) -> Result<(), ToolError> {
-        let (Some(_), event @ Some(_)) = (self.0.automation.get(), asked.cause.story()) else {
-            return Ok(());
+    async fn pass_gate(&self, ticket: &mut Ticket, asked: &PendingToolCall) -> Result<Permit, ToolError> {
+        let event @ Some(_) = asked.cause.story() else {
+            return Ok(Permit::exempt(Exemption::WithoutCause));
         };
         let checked = loop {
-            let request =
-                LogRequest::RequireUnretracted(asked.agent.tenant_id(), CausedBy { event, via: None });
+            let request = LogRequest::Admit(asked.agent.tenant_id(), CausedBy { event, via: None });
             match self.query_log(request).await {
                 Err(ActionError::Pending(wait)) => {
                     ticket.park();
@@ -122,7 +118,7 @@ impl Tools {
                 checked => break checked,
             }
         };
-        checked.map_err(|error| match error {
+        checked.map(|()| Permit::exempt(Exemption::AdmittedByLogHolder)).map_err(|error| match error {
             ActionError::Rejected(reason) => not_called(&reason),
             other => ToolError::new(
                 ToolOutcome::Unreachable,

@@ -29,9 +29,16 @@ const UNAVAILABLE: ActionError = ActionError::Pending(Duration::from_millis(500)
 pub(super) enum LogRequest {
     HasSigned(TenantId, EventId),
     Supports(ActionKind),
-    Trace { tenant_id: TenantId, key: EventId, cause: Option<EventRef>, follows_timer: bool, via: Initiator },
+    Trace {
+        tenant_id: TenantId,
+        key: EventId,
+        cause: Option<EventRef>,
+        follows_timer: bool,
+        via: Initiator,
+    },
     Perform(ActionKind, ActionRequest),
-    RequireUnretracted(TenantId, CausedBy),
+    #[serde(rename = "require_unretracted")]
+    Admit(TenantId, CausedBy),
     Calls(CallsRequest),
 }
 
@@ -80,12 +87,19 @@ impl Tools {
                     }
                 }
                 let cause = cause.map(|cause| (cause.stream(), cause.event_id));
-                Ok(json!(journal.trace((tenant_id, key), cause, via).await?))
+                let (provenance, _) = automation.trace((tenant_id, key), cause, via).await?;
+                Ok(json!(provenance))
             }
             LogRequest::Calls(request) => Ok(json!(request.execute(automation).await)),
-            LogRequest::Perform(kind, request) => automation.perform(kind, &request).await,
-            LogRequest::RequireUnretracted(tenant_id, caused_by) => {
-                journal.require_unretracted(tenant_id, &caused_by).await.map(|()| Value::Null)
+            LogRequest::Perform(kind, request) => {
+                // A permit does not travel between members, so the request passes the gate where it is performed.
+                let caused_by = &request.provenance.caused_by;
+                let permit =
+                    automation.admit_execution(request.tenant_id, caused_by, Some(request.key)).await?;
+                automation.perform(permit, kind, &request).await
+            }
+            LogRequest::Admit(tenant_id, caused_by) => {
+                automation.admit_execution(tenant_id, &caused_by, None).await.map(|_| Value::Null)
             }
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! People are read in growing pages, and only until enough approvers are found.
 
+use bowline_causation::gate::{Effect, Verdict};
 use bowline_causation::{Automation, names};
 use bowline_runtime::compute;
 use bowline_store::StoreError;
@@ -26,9 +27,14 @@ impl Desk {
         }
         let start = self.0.line.store.event(stream_of(tenant_id), EventId::new(instance.id)).await?;
         let Some(start) = start else { return Ok(None) };
-        let journal = Automation::new(self.0.line.clone()).journal().clone();
-        let path = Box::pin(journal.path_to(tenant_id, start)).await?;
-        Box::pin(journal.retraction_in(&path)).await
+        // The gate needs no port for this, so it also works in a service that is not part of a node.
+        let automation = Automation::new(self.0.line.clone());
+        let path = Box::pin(automation.journal().path_to(tenant_id, start)).await?;
+        Ok(match automation.admit(Effect::Request { path: &path }).await? {
+            Verdict::Go(_) => None,
+            Verdict::Wait { reason, .. } => Some(reason),
+            Verdict::Stop(reason) => Some(reason.to_string()),
+        })
     }
 
     /// Why nobody can approve the request, if that is so.

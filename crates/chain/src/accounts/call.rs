@@ -67,7 +67,8 @@ impl Accounts {
             let event_id = Journal::transaction_id(request.key, round);
             let Some(event) = self.journal.get(tenant_id, event_id).await? else {
                 if round > 0 {
-                    Box::pin(self.journal.require_unretracted(tenant_id, caused_by)).await?;
+                    // The earlier transaction can never execute, so this is a new effect.
+                    Box::pin(self.automation.admit_execution(tenant_id, caused_by, None)).await?;
                 }
                 let mut call: Call = parse_arguments(&request.arguments)?;
                 if PlantedDefect::EditedArguments.is_planted() {

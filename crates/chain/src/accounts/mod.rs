@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
+use bowline_causation::{ActionError, Automation, CausedBy, Journal, NewEvent, names};
 use bowline_runtime::OpaqueArc;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, Secret, TenantId};
@@ -62,6 +62,7 @@ impl Default for AccountsConfig {
 #[derive(Debug)]
 pub(crate) struct Accounts {
     chain: OpaqueArc<Chain>,
+    automation: Automation,
     journal: Journal,
     secret: Secret,
     /// An organization's lock also serializes the choice of its nonces.
@@ -127,11 +128,12 @@ impl Signed {
 }
 
 impl Accounts {
-    pub(crate) fn new(chain: Chain, journal: Journal, block_seed: Secret) -> Self {
+    pub(crate) fn new(chain: Chain, automation: Automation, block_seed: Secret) -> Self {
         let secret = chain.config.accounts.secret.clone().unwrap_or(block_seed);
         Self {
             chain: OpaqueArc::new(chain),
-            journal,
+            journal: automation.journal().clone(),
+            automation,
             secret,
             spending: Mutex::default(),
             unsettled: Mutex::default(),

@@ -22,7 +22,7 @@ const RECENT_EVENTS: u64 = 20_000;
 
 impl Accounts {
     /// Runs until it is dropped.
-    pub(crate) async fn run_settler(&self, automation: Automation) {
+    pub(crate) async fn run_settler(&self) {
         while let Err(error) = self.watch_recent().await {
             tracing::warn!(component = "chain", %error, "Cannot read the recent contract calls");
             tokio::time::sleep(10 * INTERVAL).await;
@@ -34,7 +34,9 @@ impl Accounts {
             // Most are settled by their own job meanwhile.
             tokio::time::sleep(INTERVAL).await;
             for (tenant_id, event_id) in unsettled {
-                if let Err(error) = Box::pin(self.settle_unattended(&automation, tenant_id, event_id)).await {
+                if let Err(error) =
+                    Box::pin(self.settle_unattended(&self.automation, tenant_id, event_id)).await
+                {
                     if !matches!(error, ActionError::Pending(_)) && next_warning <= Instant::now() {
                         next_warning = Instant::now() + WARNING_INTERVAL;
                         tracing::warn!(component = "chain", %event_id, %error, "Cannot settle a contract call, retrying");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_causation::ActionKind;
+use bowline_causation::gate::Permit;
 use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::StoreError;
@@ -323,15 +324,14 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     }
     let checked = async {
         let event = runner.event(&job).await?;
-        let mut obstacle = cause::obstacle(&runner.context, &job.claimed, &event.record.job.event).await?;
-        if obstacle.is_none() && job.action.as_ref().is_ok_and(|action| action.awaits_finality) {
-            obstacle = Box::pin(cause::unfinalized(&runner.context, &job.claimed)).await?;
-        }
-        Ok::<_, StoreError>((event, obstacle))
+        let awaits_finality = job.action.as_ref().is_ok_and(|action| action.awaits_finality);
+        let admitted =
+            cause::admit(&runner.context, &job.claimed, &event.record.job.event, awaits_finality).await?;
+        Ok::<_, StoreError>((event, admitted))
     };
-    let event = match Box::pin(checked).await {
-        Ok((event, None)) => event,
-        Ok((_, Some(conclusion))) => return runner.report(conclusion).await,
+    let (event, permit) = match Box::pin(checked).await {
+        Ok((event, Ok(permit))) => (event, permit),
+        Ok((_, Err(conclusion))) => return runner.report(conclusion).await,
         Err(error) => {
             tracing::warn!(component = "triggers", %error, "A job's event can't be read, retrying");
             runner.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
@@ -378,7 +378,7 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
                 }
             }
         }
-        _ => attempt(&runner, &job, event, began).await,
+        _ => attempt(&runner, &job, event, permit).await,
     };
     let took = since.elapsed();
     if let Outcome::Failed(failure) = &mut outcome {
@@ -411,13 +411,14 @@ async fn begin_unfinished(runner: &AttemptRunner, job: &PreparedJob) -> bool {
     false
 }
 
-async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>, now: Timestamp) -> Outcome {
+async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>, permit: Permit) -> Outcome {
     let action = match &job.action {
         Ok(action) => action,
         Err(failure) => return Outcome::Failed(failure.clone()),
     };
     let span = OpenSpan::begin(SpanKind::Client, job.trace);
-    let input = match AttemptInput::new(&event.record, job.owner, &job.ready.name, now) {
+    let input = match AttemptInput::new(&event.record, job.owner, &job.ready.name, runner.context.clock.now())
+    {
         Ok(input) => AttemptInput { signed_event: event.signed, trace: span.context(), ..input },
         Err(failure) => return Outcome::Failed(failure),
     };
@@ -428,7 +429,7 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
         record: &event.record,
         owner_name: &job.ready.name,
     };
-    let outcome = match tokio::time::timeout(time_max, causal.run(&input)).await {
+    let outcome = match tokio::time::timeout(time_max, causal.run(permit, &input)).await {
         Ok(outcome) => outcome,
         Err(_) => Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish")),
     };

@@ -14,7 +14,7 @@ use bowline_types::EventId;
 use super::attempt::BUSY_PAUSE;
 use super::conclusion::{Conclusion, ReturnReason, cancel, give_back};
 use crate::actions::{Action, AttemptInput};
-use crate::dispatch::{AttemptEnd, Dispatch, Dispatcher, Effect, Permit, Response};
+use crate::dispatch::{AttemptEnd, Authorization, Dispatch, Dispatcher, Effect, Response};
 use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer};
 use crate::service::DeliveryContext;
 use crate::tables::{ClaimedJob, JobEnd};
@@ -25,7 +25,7 @@ const RECORDINGS_MAX: usize = 60;
 
 pub(super) struct CallAttempt {
     dispatcher: Arc<dyn Dispatcher>,
-    permit: Box<Permit>,
+    authorization: Box<Authorization>,
 }
 
 impl CallAttempt {
@@ -38,7 +38,7 @@ impl CallAttempt {
             .and_then(|port| port.get().ok())
             .ok_or_else(|| postpone(BUSY_PAUSE))?;
         match dispatcher.begin(job).await {
-            Ok(Dispatch::Send(permit)) => Ok(Self { dispatcher, permit }),
+            Ok(Dispatch::Send(authorization)) => Ok(Self { dispatcher, authorization }),
             Ok(Dispatch::Wait(wait, CallProblem { code, message })) => {
                 let mut waiting = postpone(wait);
                 waiting.report.error = Some(format!("{code}: {message}"));
@@ -68,7 +68,8 @@ impl CallAttempt {
         action: &Action,
         time_max: Duration,
     ) -> Outcome {
-        let sent = tokio::time::timeout(time_max, Box::pin(self.send(context, job, action))).await;
+        let sent =
+            tokio::time::timeout(time_max, Box::pin(send(context, job, action, *self.authorization))).await;
         let outcome = sent.unwrap_or_else(|_| {
             Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish"))
         });
@@ -83,24 +84,31 @@ impl CallAttempt {
         }
         ActionError::Interrupted("the attempt was made, but its outcome cannot be recorded".to_owned()).into()
     }
+}
 
-    async fn send(&self, context: &DeliveryContext, job: &ClaimedJob, action: &Action) -> Outcome {
-        let input = AttemptInput::of_call(job, self.permit.arguments.clone(), context.clock.now());
-        let Some(native) = action.kind.native() else { return context.actions.deliver(action, &input).await };
-        let Some(automation) = context.automation.as_ref() else {
-            return ActionError::Interrupted(native.kind.unsupported()).into();
-        };
-        let arguments = match native.arguments(&context.actions.renderer, &input).await {
-            Ok(arguments) => arguments,
-            Err(failure) => return Outcome::Failed(failure),
-        };
-        let provenance = self.permit.provenance.clone();
-        let request =
-            ActionRequest { tenant_id: job.tenant_id, key: EventId::new(job.job_id), provenance, arguments };
-        automation.perform(native.kind, &request).await.map_or_else(Outcome::from, |result| {
-            Outcome::Delivered(ReceiverAnswer { http_status: None, response: Some(result.to_string()) })
-        })
-    }
+async fn send(
+    context: &DeliveryContext,
+    job: &ClaimedJob,
+    action: &Action,
+    authorization: Authorization,
+) -> Outcome {
+    let Authorization { permit, arguments, provenance } = authorization;
+    let input = AttemptInput::of_call(job, arguments, context.clock.now());
+    let Some(native) = action.kind.native() else {
+        return context.actions.deliver(permit, action, &input).await;
+    };
+    let Some(automation) = &context.automation else {
+        return ActionError::Interrupted(native.kind.unsupported()).into();
+    };
+    let arguments = match native.arguments(&context.actions.renderer, &input).await {
+        Ok(arguments) => arguments,
+        Err(failure) => return Outcome::Failed(failure),
+    };
+    let request =
+        ActionRequest { tenant_id: job.tenant_id, key: EventId::new(job.job_id), provenance, arguments };
+    automation.perform(permit, native.kind, &request).await.map_or_else(Outcome::from, |result| {
+        Outcome::Delivered(ReceiverAnswer { http_status: None, response: Some(result.to_string()) })
+    })
 }
 
 fn attempt_end(outcome: &Outcome, action: &Action, has_attempts: bool) -> AttemptEnd {

@@ -3,6 +3,7 @@
 //! The cause is traced first, so a loop stops before anything is sent. The outcome is appended before the job's end is
 //! written: a crash in between repeats the attempt, and the event's ID makes the second append a no-op.
 
+use bowline_causation::gate::Permit;
 use bowline_causation::{ActionError, ActionRequest, Automation, Initiator, NewEvent, names};
 use bowline_types::EventId;
 use serde_json::{Value, json};
@@ -45,9 +46,9 @@ pub(super) fn is_paused(context: &DeliveryContext, action: &Action) -> bool {
 
 impl CausalAttempt<'_> {
     /// Makes the attempt. One that derives no event is an ordinary delivery.
-    pub(super) async fn run(self, input: &AttemptInput) -> Outcome {
+    pub(super) async fn run(self, permit: Permit, input: &AttemptInput) -> Outcome {
         if self.action.kind.native().is_none() && !self.action.records_outcome {
-            return self.context.actions.deliver(self.action, input).await;
+            return self.context.actions.deliver(permit, self.action, input).await;
         }
         Box::pin(self.derive(input)).await.unwrap_or_else(Outcome::from)
     }
@@ -58,8 +59,7 @@ impl CausalAttempt<'_> {
         let automation = automation
             .ok_or_else(|| ActionError::Rejected("these workers cannot append events".to_owned()))?;
         let via = self.initiator().await?;
-        let provenance = automation
-            .journal()
+        let (provenance, permit) = automation
             .trace((job.tenant_id, EventId::new(job.job_id)), Some((job.stream, job.event_id)), via)
             .await?;
         let mut request = ActionRequest {
@@ -69,13 +69,13 @@ impl CausalAttempt<'_> {
             arguments: Value::Null,
         };
         let outcome = match self.action.kind.native() {
-            None => actions.deliver(self.action, input).await,
+            None => actions.deliver(permit, self.action, input).await,
             Some(native) => match native.arguments(&actions.renderer, input).await {
                 Err(failure) => Outcome::Failed(failure),
                 Ok(arguments) => {
                     request.arguments = arguments;
                     let note = if self.is_repeat(automation).await? { REPEAT_NOTE } else { "" };
-                    let result = automation.perform(native.kind, &request).await;
+                    let result = automation.perform(permit, native.kind, &request).await;
                     result.map_or_else(Outcome::from, |result| {
                         Outcome::Delivered(ReceiverAnswer::text(&format!("{note}{result}")))
                     })

@@ -1,0 +1,302 @@
+//! The gate that every effect passes: named calls, deliveries, agents' tools, contract calls and approvals.
+//!
+//! It decides from the line whether the effect's causes still stand. Sending and performing require its [`Permit`], so a new
+//! caller cannot forget a check. It reads only; whoever asks records the verdict.
+
+use std::time::Duration;
+
+use bowline_runtime::Reason;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{EventId, StreamId, TenantId, public_tenant};
+use serde::Deserialize;
+
+use crate::calls::EvmFinality;
+use crate::{ActionError, Automation, CausedBy, names};
+
+/// The message for work that the cancellation of its story has ended.
+pub const STORY_IS_CANCELLED: &str = "its story was cancelled";
+
+const APPROVED: &str = "approval.approved";
+const CHAIN_FINALITY_POLL: Duration = Duration::from_millis(500);
+const EVM_FINALITY_POLL: Duration = Duration::from_secs(10);
+
+/// Something that is about to happen because of earlier events.
+#[derive(Debug, Clone, Copy)]
+pub enum Effect<'a> {
+    /// An attempt at a named call, a native action, a tool call or a transaction.
+    Execution(Execution<'a>),
+    /// Accepting a call, or a step of an approval. It executes nothing, and a cancellation ends it later.
+    Request {
+        /// Its causes, oldest first.
+        path: &'a [StoredEvent],
+    },
+    /// An attempt at a trigger's job.
+    Delivery(Delivery<'a>),
+}
+
+/// See [`Effect::Execution`].
+#[derive(Debug, Clone, Copy)]
+pub struct Execution<'a> {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// Its causes, oldest first.
+    pub path: &'a [StoredEvent],
+    /// The key of a native action. One that has already taken effect under it may report its result.
+    pub key: Option<EventId>,
+    /// Whether an EVM log at the start of the path must be final.
+    pub awaits_finality: bool,
+}
+
+/// See [`Effect::Delivery`].
+#[derive(Debug, Clone, Copy)]
+pub struct Delivery<'a> {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// The job's ID.
+    pub key: EventId,
+    /// The stream of its event.
+    pub stream: StreamId,
+    /// Its event.
+    pub event_id: EventId,
+    /// The event as the job's templates see it.
+    pub event_text: &'a str,
+    /// Whether it is a native action, which also passes the gate as an [`Execution`].
+    pub is_native: bool,
+    /// Whether it has been claimed before.
+    pub is_repeated: bool,
+    /// Whether an operator has retried it.
+    pub is_retried_by_hand: bool,
+    /// Whether an EVM log at the start of its story must be final.
+    pub awaits_finality: bool,
+}
+
+/// The gate's decision.
+#[derive(Debug)]
+#[must_use]
+pub enum Verdict {
+    /// It may happen now.
+    Go(Permit),
+    /// Its cause is not final. Ask again later.
+    Wait {
+        /// When to ask.
+        interval: Duration,
+        /// What it waits for.
+        reason: String,
+    },
+    /// It must not happen.
+    Stop(StopReason),
+}
+
+/// Why an effect must not happen.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StopReason {
+    /// An administrator cancelled its story.
+    #[error("{STORY_IS_CANCELLED}")]
+    StoryCancelled,
+    /// A reorg retracted this cause.
+    #[error("its cause, event {0}, was retracted by a reorg")]
+    CauseRetracted(EventId),
+    /// A reorg retracted the event of a delivery.
+    #[error("its event was retracted by a reorg")]
+    EventRetracted,
+    /// The event of a delivery is history, whose actions have run elsewhere.
+    #[error("the event came from an import; retry this delivery to run its action")]
+    Imported,
+}
+
+/// The permission for one attempt. Only the gate and [`Permit::exempt`] create one.
+#[derive(Debug)]
+pub struct Permit(());
+
+/// Every case in which an effect has no verdict of this process's gate.
+#[derive(Debug, Clone, Copy)]
+pub enum Exemption {
+    /// No event caused it, as for a test delivery or a tool call outside a story.
+    WithoutCause,
+    /// It has taken effect, and only its result remains to be recorded.
+    Completion,
+    /// The gate of the cluster member that holds the event log has admitted it.
+    AdmittedByLogHolder,
+}
+
+#[derive(Deserialize)]
+struct ChainEvent {
+    registry: String,
+    height: u64,
+    retracts: Option<EventId>,
+}
+
+impl Permit {
+    /// A permit without a verdict. The argument states the reason at the call site.
+    pub const fn exempt(_: Exemption) -> Self {
+        Self(())
+    }
+}
+
+impl Verdict {
+    /// The permit, for a caller that reports the other verdicts as errors.
+    ///
+    /// # Errors
+    /// [`ActionError::Pending`] or [`ActionError::Rejected`].
+    pub fn into_permit(self) -> Result<Permit, ActionError> {
+        match self {
+            Self::Go(permit) => Ok(permit),
+            Self::Wait { interval, .. } => Err(ActionError::Pending(interval)),
+            Self::Stop(StopReason::StoryCancelled) => {
+                Err(ActionError::Rejected(Reason::StoryCancelled.with_message(STORY_IS_CANCELLED)))
+            }
+            Self::Stop(reason) => Err(ActionError::Rejected(reason.to_string())),
+        }
+    }
+}
+
+impl Automation {
+    /// Decides whether an effect may happen now.
+    ///
+    /// # Errors
+    /// The store failed, so nothing is permitted.
+    pub async fn admit(&self, effect: Effect<'_>) -> Result<Verdict, StoreError> {
+        let obstacle = match effect {
+            Effect::Execution(execution) => Box::pin(self.execution_obstacle(execution)).await?,
+            Effect::Request { path } => Box::pin(self.retraction(path)).await?,
+            Effect::Delivery(delivery) => Box::pin(self.delivery_obstacle(delivery)).await?,
+        };
+        Ok(obstacle.unwrap_or(Verdict::Go(Permit(()))))
+    }
+
+    /// [`Self::admit`] for an execution whose cause is known by name.
+    ///
+    /// # Errors
+    /// As [`Verdict::into_permit`], or the store failed.
+    pub async fn admit_execution(
+        &self,
+        tenant_id: TenantId,
+        caused_by: &CausedBy,
+        key: Option<EventId>,
+    ) -> Result<Permit, ActionError> {
+        let path = Box::pin(self.journal().path_of(tenant_id, caused_by)).await?;
+        let execution = Execution { tenant_id, path: &path, key, awaits_finality: false };
+        self.admit(Effect::Execution(execution)).await?.into_permit()
+    }
+
+    async fn execution_obstacle(&self, execution: Execution<'_>) -> Result<Option<Verdict>, StoreError> {
+        let Execution { tenant_id, path, key, awaits_finality } = execution;
+        let journal = self.journal();
+        let mut obstacle = None;
+        if journal.is_cancelled(tenant_id, path).await? {
+            let has_result = match key {
+                Some(key) => journal.has_result(tenant_id, key).await?,
+                None => false,
+            };
+            if !has_result {
+                obstacle = Some(Verdict::Stop(StopReason::StoryCancelled));
+            }
+        }
+        if obstacle.is_none() {
+            obstacle = self.chain_obstacle(path, awaits_finality).await?;
+        }
+        self.unless_signed(obstacle, tenant_id, key).await
+    }
+
+    /// A first attempt at a plain webhook reads nothing, because matching cancels the waiting jobs of a retracted event.
+    async fn delivery_obstacle(&self, delivery: Delivery<'_>) -> Result<Option<Verdict>, StoreError> {
+        let Delivery { tenant_id, key, stream, event_id, is_native, awaits_finality, .. } = delivery;
+        let journal = self.journal();
+        if stream.tenant_id == public_tenant() {
+            if let Some(obstacle) = self.chain_event_obstacle(delivery).await? {
+                return Ok(Some(obstacle));
+            }
+        } else if is_native && !delivery.is_retried_by_hand && journal.is_imported(stream, event_id).await? {
+            return Ok(Some(Verdict::Stop(StopReason::Imported)));
+        }
+        // A receiver acts on an approval as a native action does. Other events only report what has happened.
+        let may_be_approval =
+            !is_native && stream.store_id == names::APPROVALS_STORE && delivery.event_text.contains(APPROVED);
+        if (awaits_finality || may_be_approval)
+            && let Some(event) = journal.line().store.event(stream, event_id).await?
+            && (awaits_finality || event.envelope.event_type == APPROVED)
+        {
+            let path = journal.path_to(tenant_id, event).await?;
+            let obstacle = self.chain_obstacle(&path, awaits_finality).await?;
+            return self.unless_signed(obstacle, tenant_id, Some(key)).await;
+        }
+        Ok(None)
+    }
+
+    /// Checks the event of a delivery that comes directly from a chain.
+    async fn chain_event_obstacle(&self, delivery: Delivery<'_>) -> Result<Option<Verdict>, StoreError> {
+        let journal = self.journal();
+        let mut may_be_retracted = delivery.is_native || delivery.is_repeated;
+        if let Some(finality) = self.finality()
+            && let Ok(ChainEvent { registry, height, retracts: None }) =
+                serde_json::from_str(delivery.event_text)
+            && registry == "chain"
+        {
+            if finality.final_height().await? < height {
+                let reason = format!("waiting for block {height} to become final");
+                return Ok(Some(Verdict::Wait { interval: CHAIN_FINALITY_POLL, reason }));
+            }
+            // The final block at that height may be another one.
+            may_be_retracted = true;
+        }
+        if may_be_retracted
+            && let Some(event) = journal.line().store.event(delivery.stream, delivery.event_id).await?
+            && journal.is_retracted(&event).await?
+        {
+            let obstacle = Some(Verdict::Stop(StopReason::EventRetracted));
+            return self.unless_signed(obstacle, delivery.tenant_id, Some(delivery.key)).await;
+        }
+        Ok(None)
+    }
+
+    /// Finality is read first: a cause that is final and not retracted afterwards can no longer be retracted.
+    async fn chain_obstacle(
+        &self,
+        path: &[StoredEvent],
+        awaits_finality: bool,
+    ) -> Result<Option<Verdict>, StoreError> {
+        if awaits_finality && let Some(reason) = self.unfinalized_cause(path).await? {
+            return Ok(Some(Verdict::Wait { interval: EVM_FINALITY_POLL, reason }));
+        }
+        self.retraction(path).await
+    }
+
+    async fn retraction(&self, path: &[StoredEvent]) -> Result<Option<Verdict>, StoreError> {
+        let retracted = self.journal().retraction_in(path).await?;
+        Ok(retracted.map(|event_id| Verdict::Stop(StopReason::CauseRetracted(event_id))))
+    }
+
+    /// Why the EVM log at the start of a path is not final.
+    async fn unfinalized_cause(&self, path: &[StoredEvent]) -> Result<Option<String>, StoreError> {
+        let journal = self.journal();
+        if let Some(first) = path.first()
+            && first.envelope.stream.tenant_id == public_tenant()
+            // The block that a retraction names never becomes final.
+            && first.envelope.event_type != "Retracted"
+            && let Some(event_id) = journal.current_version(first).await?
+            && let Some(current) = journal.line().store.event(first.envelope.stream, event_id).await?
+        {
+            return Ok(match self.ports().optional::<dyn EvmFinality>() {
+                Some(finality) => finality.obstacle(&current).await,
+                None => Some("this process cannot read the finality of its cause".to_owned()),
+            });
+        }
+        Ok(None)
+    }
+
+    /// Once a transaction is signed, only the chain can decide its outcome, so nothing stops the call from settling it.
+    async fn unless_signed(
+        &self,
+        obstacle: Option<Verdict>,
+        tenant_id: TenantId,
+        key: Option<EventId>,
+    ) -> Result<Option<Verdict>, StoreError> {
+        if obstacle.is_some()
+            && let Some(key) = key
+            && self.journal().has_signed(tenant_id, key).await?
+        {
+            return Ok(None);
+        }
+        Ok(obstacle)
+    }
+}
