@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bowline_causation::call::{CALL_MEMBER, Requested, request_id};
 use bowline_causation::calls::{CallError, CallRequest, CallState, call_id};
-use bowline_causation::{ActionError, CausedBy, NewEvent, names};
+use bowline_causation::{ActionError, AppendedEvent, CausedBy, NewEvent, names};
 use bowline_schemas::InputSchema;
 use bowline_store::StoreError;
 use bowline_store::continuity::await_standby;
@@ -49,9 +49,9 @@ impl Service {
         }
         let (tenant_id, id) = (new.tenant_id, call_id(new.tenant_id, &new.action, &new.caller, &new.key));
         // A repetition must succeed whatever has happened to the definition.
-        match self.load(tenant_id, id).await {
+        match self.load_for_update(tenant_id, id).await {
             Ok(call) => {
-                require_same(&new, &self.request(&call).await?)?;
+                require_same(&new, self.request(&call).await?.payload.as_ref())?;
                 await_standby(&self.engine).await?;
                 return Ok(call);
             }
@@ -69,15 +69,15 @@ impl Service {
         }
         let event =
             NewEvent::entry((tenant_id, event_id), names::ACTION_REQUESTED, caused_by, json!(requested));
-        let request =
-            Request::of(self.journal().append(event).await.map_err(|error| rejected("arguments", error))?)?;
-        require_same(&new, &request)?;
-        let mut call = Box::pin(self.new_record(action, request)).await?;
+        let event = self.journal().record(event).await.map_err(|error| rejected("arguments", error))?;
+        let requested = Request::payload_of(&event.envelope)?;
+        require_same(&new, requested.as_ref())?;
+        let mut call = Box::pin(self.new_record(action, &event, requested)).await?;
         let job = if call.is_queued() { JobChange::Enqueue } else { JobChange::Keep };
         if self.save(&mut call, job).await? && call.pending.is_none() {
             Ok(call)
         } else {
-            self.load(tenant_id, id).await
+            self.load_for_update(tenant_id, id).await
         }
     }
 
@@ -160,14 +160,18 @@ impl Service {
     async fn new_record(
         &self,
         action: StoredAction,
-        Request { event, payload }: Request,
+        event: &AppendedEvent,
+        payload: Option<Requested>,
     ) -> Result<CallRecord, CallError> {
         let requested = payload
             .ok_or_else(|| CallError::KeyReused("the arguments of this call were erased".to_owned()))?;
         let (definition, is_current) = (action.definition, requested.definition == action.hash);
         let rule = definition.approval.filter(|_| requested.requires_approval && is_current);
-        let via = CausedBy::of(&event.envelope).and_then(|cause| cause.via);
-        let (sequence_number, now) = (event.receipt.sequence_number, self.now());
+        let caused_by = CausedBy::of(&event.envelope)
+            .ok_or_else(|| StoreError::damaged(format!("call {} names no cause", requested.call_id)))?;
+        let causes = self.journal().path_of(action.tenant_id, &caused_by).await?;
+        let via = caused_by.via;
+        let now = self.now();
         Ok(CallRecord {
             id: requested.call_id,
             tenant_id: action.tenant_id,
@@ -176,8 +180,8 @@ impl Service {
             version_id: action.version_id,
             agent_id: via.filter(|_| requested.caller.starts_with("agent:")).map(|via| AgentId::new(via.id)),
             caller: requested.caller,
-            story_id: self.journal().path_to(action.tenant_id, event).await?[0].envelope.event_id,
-            sequence_number,
+            story_id: causes.first().map_or(event.envelope.event_id, |first| first.envelope.event_id),
+            sequence_number: event.receipt.sequence_number,
             requires_approval: rule.is_some(),
             idempotency_window_secs: if definition.idempotent {
                 definition.idempotency_window_secs
@@ -189,6 +193,8 @@ impl Service {
             revision: 0,
             state: if rule.is_some() { CallState::AwaitingApproval } else { CallState::Waiting },
             attempts: 0,
+            attempts_before: 0,
+            last_problem: None,
             in_flight: None,
             uncertain_since: None,
             timeline: None,
@@ -257,8 +263,8 @@ pub(crate) fn rejected(field: &str, error: ActionError) -> CallError {
 }
 
 /// The node chooses the keys of triggers and hosted agents, whose repetitions keep the original arguments.
-fn require_same(new: &CallRequest, stored: &Request) -> Result<(), CallError> {
-    let problem = match &stored.payload {
+fn require_same(new: &CallRequest, stored: Option<&Requested>) -> Result<(), CallError> {
+    let problem = match stored {
         _ if !new.caller.starts_with("client:") => return Ok(()),
         Some(stored) if hash_of(&stored.arguments) == hash_of(&new.arguments) => return Ok(()),
         Some(_) => "other arguments",

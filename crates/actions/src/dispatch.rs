@@ -39,7 +39,7 @@ impl From<StoreError> for Obstacle {
 impl Dispatcher for Service {
     async fn begin(&self, job: &ClaimedJob) -> Result<Dispatch, CallError> {
         loop {
-            let before = self.load(job.tenant_id, job.job_id).await?;
+            let before = self.load_for_update(job.tenant_id, job.job_id).await?;
             if !before.is_queued() {
                 return Ok(Dispatch::Ended(before.state));
             }
@@ -54,7 +54,11 @@ impl Dispatcher for Service {
                         permit = Some(authorized).filter(|_| call.is_queued());
                     }
                     Err(Obstacle::Denied((state, problem))) => call.end(state, problem),
-                    Err(Obstacle::Wait(wait, problem)) => return Ok(Dispatch::Wait(wait, problem)),
+                    Err(Obstacle::Wait(wait, problem)) => {
+                        call.last_problem = Some(problem.clone());
+                        self.replace(&before, call).await?;
+                        return Ok(Dispatch::Wait(wait, problem));
+                    }
                     Err(Obstacle::Store(error)) => return Err(error.into()),
                 }
             }
@@ -70,7 +74,7 @@ impl Dispatcher for Service {
 
     async fn finish(&self, job: &ClaimedJob, end: &AttemptEnd) -> Result<CallState, CallError> {
         loop {
-            let before = self.load(job.tenant_id, job.job_id).await?;
+            let before = self.load_for_update(job.tenant_id, job.job_id).await?;
             if let AttemptEnd::Succeeded(response) = end {
                 self.append_success(&before, response.clone()).await?;
             }

@@ -35,6 +35,12 @@ pub(crate) struct CallRecord {
     pub(crate) revision: i64,
     pub(crate) state: CallState,
     pub(crate) attempts: u32,
+    /// The attempts before it was last retried by hand.
+    #[serde(default)]
+    pub(crate) attempts_before: u32,
+    /// Why it is waiting. It can quote a response, so it is removed when the call ends.
+    #[serde(default)]
+    pub(crate) last_problem: Option<CallProblem>,
     /// The job's claim and the start of the attempt that is in flight.
     pub(crate) in_flight: Option<(u32, Timestamp)>,
     /// The earliest time at which it may have taken effect.
@@ -80,7 +86,9 @@ impl CallRecord {
         if let Some(problem) = self.cancellation.clone().filter(|_| !has_begun) {
             self.end(CallState::Cancelled, problem);
         } else if self.may_send(now) {
-            (self.state, self.in_flight, self.is_requeued) = (CallState::Running, Some((claim, now)), false);
+            self.state = CallState::Running;
+            self.in_flight = Some((claim, now));
+            self.is_requeued = false;
             self.attempts += 1;
         } else {
             let message = "it may have been sent before a crash, a timeout or a restore, and the receiver would not deduplicate it";
@@ -99,13 +107,15 @@ impl CallRecord {
                     return self.abandon_attempt();
                 }
             }
-            AttemptEnd::Failed { problem, response, effect, is_retryable } => {
+            AttemptEnd::Failed { problem, response, effect, is_transient, attempts_max } => {
                 match effect {
                     Effect::Possible => self.abandon_attempt(),
                     Effect::NotThisAttempt => self.in_flight = None,
                     Effect::Never => (self.in_flight, self.uncertain_since) = (None, None),
                 }
-                if self.cancellation.is_none() && !(*is_retryable && self.may_send(now)) {
+                self.last_problem = Some(problem.clone());
+                let has_attempts = self.attempts.saturating_sub(self.attempts_before) < *attempts_max;
+                if self.cancellation.is_none() && !(*is_transient && has_attempts && self.may_send(now)) {
                     return self.end_with(
                         CallState::Failed,
                         Outcome { error: Some(problem.clone()), response: response.clone() },
@@ -123,6 +133,7 @@ impl CallRecord {
     pub(crate) fn succeed(&mut self) {
         (self.state, self.outcome_id) = (CallState::Succeeded, Some(success_id(self.id)));
         (self.in_flight, self.uncertain_since, self.cancellation) = (None, None, None);
+        self.last_problem = None;
     }
 
     pub(crate) fn cancel(&mut self, problem: CallProblem) {
@@ -143,7 +154,10 @@ impl CallRecord {
                 );
             }
             CallState::Failed | CallState::Unknown => {
-                (self.state, self.outcome_id, self.is_requeued) = (CallState::Waiting, None, true)
+                self.state = CallState::Waiting;
+                self.outcome_id = None;
+                self.is_requeued = true;
+                self.attempts_before = self.attempts;
             }
             CallState::Waiting | CallState::Running => {}
             _ => return Err("only a failed or unknown call can be retried"),
@@ -185,6 +199,7 @@ impl CallRecord {
         self.outcome_id =
             Some(EventId::new(Uuid::new_v5(&self.id, format!("outcome/{}", self.revision).as_bytes())));
         (self.pending, self.cancellation) = (Some(Pending::Outcome(outcome)), None);
+        self.last_problem = None;
     }
 
     fn abandon_attempt(&mut self) {
@@ -220,11 +235,12 @@ mod tests {
     impl World {
         fn step(mut self, step: u8, claim: u32) -> Self {
             let (now, problem) = (Timestamp::from_micros(self.secs * 1_000_000), CallProblem::new("", ""));
-            let failure = |effect, is_retryable| AttemptEnd::Failed {
+            let failure = |effect, is_transient| AttemptEnd::Failed {
                 problem: problem.clone(),
                 response: Response::default(),
                 effect,
-                is_retryable,
+                is_transient,
+                attempts_max: 3,
             };
             match step {
                 0..4 if self.call.is_queued() => {

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use bowline_causation::calls::{CallError, CallState};
+use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_deliveries::tables::JobState;
 use uuid::Uuid;
 
 use crate::lifecycle::CallRecord;
-use crate::service::{Service, job_problem, outdated};
+use crate::service::{Service, outdated};
 use crate::tables::actions::{self, CHANGES};
 use crate::tables::calls::{self, JobChange, Unsettled};
 
@@ -64,15 +64,15 @@ impl Service {
         &CallRecord { tenant_id, id, .. }: &CallRecord,
     ) -> Result<(), CallError> {
         match kind {
-            Unsettled::Pending => self.load(tenant_id, id).await.map(drop),
+            Unsettled::Pending => self.load_for_update(tenant_id, id).await.map(drop),
             Unsettled::Outdated => self.cancel_call((tenant_id, id), outdated()).await.map(drop),
-            Unsettled::WithoutJob => self.follow_job(self.load(tenant_id, id).await?).await,
+            Unsettled::WithoutJob => self.follow_job(self.load_for_update(tenant_id, id).await?).await,
         }
     }
 
     async fn follow_job(&self, before: CallRecord) -> Result<(), CallError> {
-        let (state, error) =
-            self.job(&before).await?.map_or((JobState::Dead, None), |job| (job.state, job.last_error));
+        let job = self.job(&before).await?;
+        let state = job.as_ref().map_or(JobState::Dead, |job| job.state);
         if !before.is_queued() || matches!(state, JobState::Waiting | JobState::Running) {
             return Ok(());
         }
@@ -85,7 +85,8 @@ impl Service {
             return Ok(self.save(&mut call, JobChange::Enqueue).await.map(drop)?);
         } else {
             let state = if state == JobState::Cancelled { CallState::Cancelled } else { CallState::Failed };
-            call.end(state, job_problem(error.as_deref().unwrap_or("its job was deleted")));
+            let problem = job.and_then(|job| job.queue_problem());
+            call.end(state, problem.unwrap_or_else(|| CallProblem::new("JOB", "its job was deleted")));
         }
         self.replace(&before, call).await.map(drop)
     }

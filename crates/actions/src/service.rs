@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::admission::Admission;
-use crate::lifecycle::{CallRecord, Outcome};
+use crate::lifecycle::{CallRecord, Outcome, Pending};
 use crate::responses::ActionSettings;
 use crate::tables::groups::EnqueueGroups;
 use crate::tables::{actions, calls, documents};
@@ -32,6 +32,9 @@ use crate::transitions::Request;
 /// A waiting request polls for the changes of other processes, with backoff between these.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// How long a reader waits for the event that a change of the call is still appending.
+const PENDING_WAIT_MAX: Duration = Duration::from_secs(2);
+const PENDING_POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(crate) struct Service {
@@ -85,13 +88,41 @@ impl Service {
         })
     }
 
+    /// Waits until a call has ended or `wait` has passed, and describes it.
+    pub(crate) async fn await_end(&self, mut call: CallRecord, wait: Duration) -> Result<Call, CallError> {
+        let deadline = Instant::now() + wait;
+        let mut ended = self.ended.subscribe();
+        let mut poll = POLL_MIN;
+        while call.state.is_open() && Instant::now() < deadline {
+            let has_ended = async { while ended.recv().await.is_ok_and(|other| other != call.id) {} };
+            timeout_at(deadline.min(Instant::now() + poll), has_ended).await.ok();
+            poll = POLL_MAX.min(poll * 2);
+            call = self.load(call.tenant_id, call.id).await?;
+        }
+        // A client that sees a state expects its event, for example to ask for a proof.
+        let deadline = Instant::now() + PENDING_WAIT_MAX;
+        let mut poll = PENDING_POLL;
+        while call.pending.is_some() && Instant::now() < deadline {
+            tokio::time::sleep(poll).await;
+            poll = POLL_MIN.min(poll * 2);
+            call = self.load(call.tenant_id, call.id).await?;
+        }
+        self.describe(call).await
+    }
+
     async fn outcome(&self, call: &CallRecord) -> Result<Outcome, StoreError> {
+        if let Some(Pending::Outcome(outcome)) = &call.pending {
+            return Ok(outcome.clone());
+        }
         let event = match call.outcome_id {
             Some(id) => self.journal().get(call.tenant_id, id).await?,
             None if call.state == CallState::Waiting => {
-                let error =
-                    self.job(call).await?.and_then(|job| job.last_error).filter(|_| !call.is_requeued);
-                return Ok(Outcome { error: error.as_deref().map(job_problem), ..Outcome::default() });
+                let mut error = call.last_problem.clone();
+                // The error of a requeued call's job belongs to the previous round.
+                if error.is_none() && !call.is_requeued {
+                    error = self.job(call).await?.and_then(|job| job.queue_problem());
+                }
+                return Ok(Outcome { error, ..Outcome::default() });
             }
             None => None,
         };
@@ -112,16 +143,7 @@ impl Calls for Service {
     }
 
     async fn get(&self, tenant_id: TenantId, id: Uuid, wait: Duration) -> Result<Call, CallError> {
-        let (deadline, mut ended, mut poll) = (Instant::now() + wait, self.ended.subscribe(), POLL_MIN);
-        loop {
-            let call = self.load(tenant_id, id).await?;
-            if !call.state.is_open() || Instant::now() >= deadline {
-                return self.describe(call).await;
-            }
-            let has_ended = async { while ended.recv().await.is_ok_and(|other| other != id) {} };
-            timeout_at(deadline.min(Instant::now() + poll), has_ended).await.ok();
-            poll = POLL_MAX.min(poll * 2);
-        }
+        self.await_end(self.load(tenant_id, id).await?, wait).await
     }
 
     async fn state(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<CallState>, StoreError> {
@@ -257,12 +279,6 @@ fn summary(call: CallRecord, outcome: Outcome) -> Call {
         created_at: call.created_at,
         updated_at: call.updated_at,
     }
-}
-
-/// Splits a job's `CODE: message`.
-pub(crate) fn job_problem(error: &str) -> CallProblem {
-    let (code, message) = error.split_once(": ").unwrap_or(("JOB", error));
-    CallProblem::new(code, message)
 }
 
 pub(crate) fn erased() -> CallProblem {

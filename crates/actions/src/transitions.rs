@@ -1,7 +1,7 @@
 //! Writes the changes of a call, and appends the events that follow from them.
 //!
-//! The row changes first and lists its pending event, so no event reports a change that lost a race. Whoever reads the row next
-//! appends that event if its writer could not.
+//! The row changes first and lists its pending event, so no event reports a change that lost a race. If its writer could not append
+//! that event, the next change or the reconciler does. Reading a call never writes.
 
 use bowline_causation::call::{Requested, request_id, success_id};
 use bowline_causation::calls::{CallError, CallProblem, CallState};
@@ -10,6 +10,7 @@ use bowline_deliveries::dispatch::Response;
 use bowline_store::continuity::timeline;
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
+use bowline_ves::Envelope;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -25,20 +26,30 @@ pub(crate) struct Request {
 }
 
 impl Service {
-    /// A call without pending events.
+    /// Reads a call, with the doubt that a restore or a failover casts on it.
     pub(crate) async fn load(&self, tenant_id: TenantId, id: Uuid) -> Result<CallRecord, CallError> {
+        let found = calls::get(&self.engine, tenant_id, id).await?;
+        let mut call = found
+            .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
+        if let Some(at) = self.engine.continuity().restored_at() {
+            call.note_restore(at);
+        }
+        if let Some(saved) = &call.timeline
+            && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
+        {
+            call.uncertain_since.get_or_insert(call.updated_at);
+        }
+        Ok(call)
+    }
+
+    /// Reads a call in order to change it. Its pending event is appended first.
+    pub(crate) async fn load_for_update(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+    ) -> Result<CallRecord, CallError> {
         loop {
-            let found = calls::get(&self.engine, tenant_id, id).await?;
-            let mut call = found
-                .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
-            if let Some(at) = self.engine.continuity().restored_at() {
-                call.note_restore(at);
-            }
-            if let Some(saved) = &call.timeline
-                && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
-            {
-                call.uncertain_since.get_or_insert(call.updated_at);
-            }
+            let mut call = self.load(tenant_id, id).await?;
             let Some(pending) = call.pending.take() else { return Ok(call) };
             Box::pin(self.append_pending(&mut call, pending)).await?;
             self.save(&mut call, JobChange::Keep).await?;
@@ -52,7 +63,7 @@ impl Service {
         change: impl Fn(&mut CallRecord) -> Result<(), &'static str> + Send,
     ) -> Result<CallRecord, CallError> {
         loop {
-            let before = self.load(tenant_id, id).await?;
+            let before = self.load_for_update(tenant_id, id).await?;
             let mut call = before.clone();
             change(&mut call).map_err(|problem| CallError::invalid("id", problem))?;
             if let Some(saved) = self.replace(&before, call).await? {
@@ -74,7 +85,7 @@ impl Service {
             _ => JobChange::Keep,
         };
         match self.save(&mut call, job).await? {
-            true if call.pending.is_some() => self.load(call.tenant_id, call.id).await.map(Some),
+            true if call.pending.is_some() => self.load_for_update(call.tenant_id, call.id).await.map(Some),
             is_saved => Ok(is_saved.then_some(call)),
         }
     }
@@ -173,7 +184,7 @@ impl Service {
             payload[name] = value;
         }
         self.journal()
-            .append(NewEvent::entry(
+            .record(NewEvent::entry(
                 (call.tenant_id, event_id),
                 &event_type,
                 &CausedBy::event(&cause),
@@ -186,7 +197,11 @@ impl Service {
 
 impl Request {
     pub(crate) fn of(event: StoredEvent) -> Result<Self, StoreError> {
-        let payload = (!event.envelope.payload.is_removed()).then(|| Journal::payload(&event)).transpose()?;
-        Ok(Self { event, payload })
+        Ok(Self { payload: Self::payload_of(&event.envelope)?, event })
+    }
+
+    /// `None` after an erasure.
+    pub(crate) fn payload_of(envelope: &Envelope) -> Result<Option<Requested>, StoreError> {
+        (!envelope.payload.is_removed()).then(|| Journal::payload_of(envelope)).transpose()
     }
 }

@@ -13,7 +13,7 @@ use bowline_causation::gate::Permit;
 use serde::{Deserialize, Serialize};
 
 use crate::OwnerKind;
-use crate::tables::ClaimedJob;
+use crate::tables::{ClaimedJob, JobRecord};
 
 /// The owner kind of calls' jobs. Each owner has one action.
 pub const CALL_OWNER: OwnerKind = OwnerKind::new(ACTION_INITIATOR);
@@ -71,8 +71,10 @@ pub enum AttemptEnd {
         response: Response,
         /// Whether it may have acted.
         effect: Effect,
-        /// Whether the failure is transient and attempts remain.
-        is_retryable: bool,
+        /// Whether another attempt could succeed.
+        is_transient: bool,
+        /// The attempts that the action allows. The call counts them; its job does not.
+        attempts_max: u32,
     },
 }
 
@@ -96,4 +98,16 @@ pub struct Response {
     pub http_status: Option<u16>,
     /// The body. It is text, because a signature cannot cover every JSON number.
     pub result: Option<String>,
+}
+
+impl JobRecord {
+    /// Why the queue holds back or has ended a call's job outside dispatch, as behind an open circuit breaker.
+    pub fn queue_problem(&self) -> Option<CallProblem> {
+        let error = self.last_error.as_deref()?;
+        let is_code = |code: &str| code.bytes().all(|letter| letter.is_ascii_uppercase() || letter == b'_');
+        Some(match error.split_once(": ") {
+            Some((code, message)) if is_code(code) => CallProblem::new(code, message),
+            _ => CallProblem::new("JOB", error),
+        })
+    }
 }

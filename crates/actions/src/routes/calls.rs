@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use super::{ActionRoutes, api_error};
 use crate::admission::{rejected, require_exact};
+use crate::lifecycle::CallRecord;
 use crate::responses::{ActionCall, CallPage};
 use crate::tables::calls;
 
@@ -103,7 +104,7 @@ pub(super) async fn create(
     let request =
         Box::pin(call_request(&state, &member, (tenant_id, action), new)).await.map_err(api_error)?;
     let call = Box::pin(state.service.admit(request)).await.map_err(api_error)?;
-    query.wait(&state, &access, (tenant_id, call.id)).await
+    query.wait(&state, &access, call).await
 }
 
 /// Retrieve a call.
@@ -121,7 +122,8 @@ pub(super) async fn get(
 ) -> Result<Json<Data<Call>>, ApiError> {
     let tenant_id = member.one(Permission::Read)?;
     let _waiting = query.admit(&state, tenant_id)?;
-    query.wait(&state, &access, (tenant_id, id)).await
+    let call = state.service.load(tenant_id, id).await.map_err(api_error)?;
+    query.wait(&state, &access, call).await
 }
 
 /// List calls, newest first.
@@ -246,11 +248,12 @@ impl WaitQuery {
         &self,
         state: &ActionRoutes,
         access: &Access,
-        (tenant_id, id): (TenantId, Uuid),
+        call: CallRecord,
     ) -> Result<Json<Data<Call>>, ApiError> {
+        let CallRecord { tenant_id, id, .. } = call;
         let secs = self.wait.unwrap_or(0).min(WAIT_SECS_MAX).min(access.limits().request_secs_max * 5 / 6);
         let call = tokio::select! {
-            call = state.service.get(tenant_id, id, Duration::from_secs(secs)) => call,
+            call = state.service.await_end(call, Duration::from_secs(secs)) => call,
             () = state.stopping.begun() => state.service.get(tenant_id, id, Duration::ZERO).await,
         };
         call.map(data).map_err(api_error)

@@ -283,6 +283,8 @@ impl AttemptRunner {
         took: Duration,
     ) {
         let attempts_max = match &job.action {
+            // The call decides when its attempts are exhausted, and then reports a permanent failure.
+            Ok(_) if job.owner.kind == CALL_OWNER => job.claimed.attempts.saturating_add(1),
             Ok(action) => action.attempts_max.unwrap_or(self.context.config.attempts()),
             Err(_) => 1,
         };

@@ -73,9 +73,7 @@ impl CallAttempt {
         let outcome = sent.unwrap_or_else(|_| {
             Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not finish"))
         });
-        let has_attempts = job.attempts.saturating_sub(job.attempts_before)
-            < action.attempts_max.unwrap_or(context.config.attempts());
-        let end = attempt_end(&outcome, action, has_attempts);
+        let end = attempt_end(&outcome, action, action.attempts_max.unwrap_or(context.config.attempts()));
         for _ in 0..RECORDINGS_MAX {
             match self.dispatcher.finish(job, &end).await {
                 Ok(state) => return job_outcome(outcome, state),
@@ -111,7 +109,7 @@ async fn send(
     })
 }
 
-fn attempt_end(outcome: &Outcome, action: &Action, has_attempts: bool) -> AttemptEnd {
+fn attempt_end(outcome: &Outcome, action: &Action, attempts_max: u32) -> AttemptEnd {
     let response = |answer: &ReceiverAnswer| Response {
         destination: Some(action.destination.clone()),
         http_status: answer.http_status,
@@ -129,7 +127,8 @@ fn attempt_end(outcome: &Outcome, action: &Action, has_attempts: bool) -> Attemp
                 _ if rules_out_effect(failure) => Effect::NotThisAttempt,
                 _ => Effect::Possible,
             },
-            is_retryable: has_attempts && matches!(failure.fault, Fault::Passing { .. }),
+            is_transient: matches!(failure.fault, Fault::Passing { .. }),
+            attempts_max,
         },
     }
 }
