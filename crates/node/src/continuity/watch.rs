@@ -108,13 +108,22 @@ impl ContinuityWatch {
         }
     }
 
-    /// Returns whether a counter has grown. A halted node ignores the counters of a history that may be discarded.
+    /// Returns whether a counter has grown. Once any node has halted, the counters belong to a history that may be discarded,
+    /// and remembering one would make the returning data look like a loss.
     fn note_counters(&mut self) -> bool {
-        let (mut has_grown, is_open) = (false, !self.line.store.engine().continuity().is_closed());
-        for kind in counters().filter(|kind| is_open && *kind != FENCE) {
-            let heard = self.line.store.changes().epoch(kind);
+        let changes = self.line.store.changes();
+        let heard: Vec<_> =
+            counters().filter(|kind| *kind != FENCE).map(|kind| (kind, changes.epoch(kind))).collect();
+        // The fence is heard before the counters that change with it, so it is read after them.
+        let engine = self.line.store.engine();
+        if engine.continuity().is_closed() || changes.epoch(FENCE) > engine.continuity().fence() {
+            return false;
+        }
+        let mut has_grown = false;
+        for (kind, counter) in heard {
             let known = self.continuity.memory.counters.entry(kind.as_str().to_owned()).or_default();
-            has_grown |= std::mem::replace(known, heard.max(*known)) < heard;
+            has_grown |= counter > *known;
+            *known = counter.max(*known);
         }
         has_grown
     }

@@ -26,8 +26,10 @@ pub async fn bump(connection: &mut PgConnection, kind: ChangeKind) -> sqlx::Resu
 
 /// Takes note of all stored epochs.
 pub(crate) async fn load(pool: &PgPool, changes: &Changes) -> sqlx::Result<()> {
-    let rows: Vec<(String, i64)> =
+    let mut rows: Vec<(String, i64)> =
         sqlx::query_as("SELECT kind, epoch FROM change_epochs").fetch_all(pool).await?;
+    // The fence is heard first, because it tells whether the other epochs belong to this process's history.
+    rows.sort_by_key(|(kind, _)| kind != crate::continuity::FENCE.as_str());
     for (kind, epoch) in rows {
         changes.hear(&kind, u64::try_from(epoch).unwrap_or_default());
     }

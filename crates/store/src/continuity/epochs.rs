@@ -193,9 +193,10 @@ pub async fn begin(engine: &Engine, epoch: &Epoch) -> Result<(), StoreError> {
                 }
             };
             if is_new && is_loss {
+                // The fence comes first, so that no process hears of the keys' counter without it.
+                tx.raise(FENCE);
                 // Appends in flight hold a lock on the keys' counter. Raising it waits for them, and makes the others read the fence.
                 tx.raise(ChangeKind::AGENT_KEYS);
-                tx.raise(FENCE);
             }
             Ok(())
         })

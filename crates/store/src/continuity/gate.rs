@@ -218,11 +218,20 @@ impl Gate {
         if self.memory().fence.is_none() {
             return Ok(());
         }
-        let sql = "SELECT pg_postmaster_start_time() || ' ' || oid, pg_is_in_recovery() OR to_regclass('log_epochs') IS NULL
+        let sql = "SELECT pg_postmaster_start_time() || ' ' || oid, pg_is_in_recovery(), to_regclass('log_epochs') IS NULL
              FROM pg_database WHERE datname = current_database()";
         let row = sqlx::raw_sql(sql).fetch_one(&mut *connection).await?;
-        let (server, cannot_append): (String, bool) = (row.try_get(0)?, row.try_get(1)?);
-        if cannot_append || self.memory().verified_server == server {
+        let server: String = row.try_get(0)?;
+        let is_standby: bool = row.try_get(1)?;
+        let lacks_tables: bool = row.try_get(2)?;
+        if is_standby {
+            // A promotion would make this session writable without a check. It stays read-only until the pool replaces it.
+            return sqlx::raw_sql("SET default_transaction_read_only = on")
+                .execute(connection)
+                .await
+                .map(drop);
+        }
+        if lacks_tables || self.memory().verified_server == server {
             return Ok(());
         }
         let fence =

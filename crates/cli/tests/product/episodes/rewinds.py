@@ -3,9 +3,10 @@
 import json
 import shutil
 import subprocess
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from deployment import check, until
+from deployment import ADMIN_KEY, check, until
 from organization import SECRET, action, trigger
 
 from episodes.stories import (
@@ -24,6 +25,8 @@ from episodes.stories import (
 USERS = "/approvals/api/v1/users"
 PROOFS = "/approvals/api/v1/compliance-proofs/instance"
 ANONYMOUS = {"Accept": "*/*"}
+
+ANY_ORGANIZATION = {"X-API-Key": ADMIN_KEY, "X-Organization-ID": str(uuid.UUID(int=1))}
 
 
 def save(org, name, document):
@@ -184,6 +187,15 @@ def switch_servers(database):
 
 def fail_over(site):
     switch_servers(site.database)
+    # Sessions that begin on the standby outlive its promotion.
+    for node in site.nodes:
+        until(
+            f"{node.name} to reach the standby",
+            lambda node=node: (
+                node.request("GET", "/api/v1/triggers", headers=ANY_ORGANIZATION)[0]
+                == 200
+            ),
+        )
     commit_mode(site.database, "local")
     site.database.run("pg_ctl", site.database.primary, "promote", "-w")
     wait_for_halt(site)
