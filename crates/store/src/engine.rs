@@ -20,6 +20,7 @@ pub(crate) use self::grouped::GroupCommit;
 use crate::cursors::CursorStep;
 use crate::metrics::count_error;
 use crate::postgres::PostgresStore;
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sql::sql;
 use crate::sqlite::SqliteStore;
@@ -307,7 +308,7 @@ where
         let epoch = changes::postgres::bump(&mut transaction, kind).await.map_err(|e| refuse(&e))?;
         raised.push((kind, epoch));
     }
-    transaction.commit().await.map_err(|e| refuse_commit(&e))?;
+    replicated(transaction.commit()).await.map_err(|e| refuse_commit(&e))?;
     for (kind, epoch) in raised {
         store.changes.observe(kind, epoch);
     }

@@ -10,6 +10,7 @@ use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
 
 use crate::commitments::records::{beyond_head, corrects_nothing};
 use crate::postgres::PostgresStore;
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment as read_commitment, hash, signed, unsigned,
@@ -52,7 +53,7 @@ pub(crate) async fn insert(
     }
     let row = NewRow { new, upper_levels, origin, position, reason: None };
     write(&mut transaction, &row).await.map_err(|e| refuse(&e))?;
-    transaction.commit().await.map_err(|e| refuse_commit(&e))?;
+    replicated(transaction.commit()).await.map_err(|e| refuse_commit(&e))?;
     Ok(InsertCommitment::Inserted)
 }
 
@@ -95,7 +96,7 @@ async fn insert_correction(pool: &PgPool, new: &NewCorrection) -> Result<InsertC
         reason: Some(&new.reason),
     };
     write(&mut transaction, &row).await.map_err(|e| refuse(&e))?;
-    transaction.commit().await.map_err(|e| refuse_commit(&e))?;
+    replicated(transaction.commit()).await.map_err(|e| refuse_commit(&e))?;
     Ok(InsertCommitment::Inserted)
 }
 

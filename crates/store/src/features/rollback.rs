@@ -10,6 +10,7 @@ use sqlx::Connection as _;
 use super::Release;
 use super::usage::{self, FEATURES_SINCE, execute, query};
 use crate::postgres::MIGRATION_LOCK;
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sqlite::pool::Failure;
 use crate::{Schema, StoreError, TxConnection};
@@ -77,7 +78,7 @@ pub async fn roll_back_postgres(
     let removed = check(tx, schema, to).await?;
     if !is_dry_run {
         undo(tx, to, &removed).await?;
-        transaction.commit().await.map_err(|error| refuse_commit(&error))?;
+        replicated(transaction.commit()).await.map_err(|error| refuse_commit(&error))?;
     }
     Ok(removed)
 }

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::events::postgres::read;
 use crate::postgres::PostgresStore;
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{moment, signed, unsigned};
 use crate::{CursorRecord, StoreError};
@@ -64,7 +65,7 @@ impl PayloadStore for PostgresStore {
              {LAST} FROM part"
         );
         let mut connection = self.pool()?.acquire().await.map_err(|e| refuse(&e))?;
-        let removed = part(&mut connection, sql, &range).await;
+        let removed = replicated(part(&mut connection, sql, &range)).await;
         self.counted(removed.map_err(|e| refuse_commit(&e)))
     }
 }

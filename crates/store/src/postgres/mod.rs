@@ -3,6 +3,7 @@
 //! A stream's row in `sequence_counters` serializes its writers: the one that holds the row's lock sees every event before
 //! its own. `growth` tells the other processes that a stream grew, and `listen` hears it from them.
 
+pub(crate) mod cancelled_waits;
 mod catalog;
 pub(crate) mod copy;
 pub(crate) mod error;

@@ -1,15 +1,18 @@
 //! The connection pool as subsystems use it.
 //!
 //! sqlx's pool is generic, so every crate that acquires or drops a pooled connection compiles connecting, TLS and
-//! authentication again. These types forward to it through trait objects, so that only this crate does. They add no behaviour.
+//! authentication again. These types forward to it through trait objects, so that only this crate does.
+//! They also report a commit that may not have reached the synchronous standby.
 
 use std::ops::{Deref, DerefMut};
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use sqlx::error::BoxDynError;
 use sqlx::postgres::{PgArguments, PgQueryResult, PgRow, PgStatement, PgTypeInfo};
 use sqlx::{Either, Execute, Executor, PgConnection, PgPool, PgTransaction, Postgres, Result, SqlStr};
+
+use super::cancelled_waits::replicated;
 
 /// A PostgreSQL connection pool. `&Pool` is an [`Executor`].
 #[derive(Debug, Clone)]
@@ -36,12 +39,22 @@ impl Pool {
 
     #[inline(never)]
     fn rows(&self, query: OwnedQuery) -> BoxStream<'static, Result<Either<PgQueryResult, PgRow>>> {
-        self.0.fetch_many(query)
+        let pool = self.0.clone();
+        let fetched = async move {
+            let mut connection = pool.acquire().await?;
+            let rows: Vec<_> = replicated(connection.fetch_many(query).try_collect()).await?;
+            Ok::<_, sqlx::Error>(stream::iter(rows).map(Ok))
+        };
+        stream::once(fetched).try_flatten().boxed()
     }
 
     #[inline(never)]
     fn first_row(&self, query: OwnedQuery) -> BoxFuture<'static, Result<Option<PgRow>>> {
-        self.0.fetch_optional(query)
+        let pool = self.0.clone();
+        Box::pin(async move {
+            let mut connection = pool.acquire().await?;
+            replicated(connection.fetch_optional(query)).await
+        })
     }
 }
 
@@ -111,7 +124,7 @@ trait Commit: DerefMut<Target = PgConnection> + Send {
 
 impl Commit for PgTransaction<'static> {
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
-        Box::pin((*self).commit())
+        Box::pin(replicated((*self).commit()))
     }
 }
 

@@ -18,6 +18,7 @@ use crate::events::postgres::append::Append;
 use crate::events::sequencing::Source;
 use crate::metrics::record_append;
 use crate::postgres::PostgresStore;
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{hash, signed, stream, unsigned};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
@@ -122,7 +123,7 @@ async fn append_step(pool: &PgPool, advance: &SourceAdvance, append: &Append) ->
         Ok(head)
     };
     let head = written.await.map_err(|e: sqlx::Error| refuse(&e))?;
-    transaction.commit().await.map_err(|e| refuse_commit(&e))?;
+    replicated(transaction.commit()).await.map_err(|e| refuse_commit(&e))?;
     Ok(head)
 }
 

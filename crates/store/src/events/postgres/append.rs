@@ -24,6 +24,7 @@ use crate::continuity::{FENCE, Gate};
 use crate::events::prepared::{Plan, Unwritten};
 use crate::events::records::AppendReport;
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, sequence};
+use crate::postgres::cancelled_waits::replicated;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::kept::ConnectionSlot;
 use crate::postgres::rows::{EVENT_COLUMNS, signed, unsigned};
@@ -124,8 +125,8 @@ impl Append {
                 if decision.has_its_ground() && self.gate.reused(&decision.sequenced).is_none() =>
             {
                 let mut taken = slot.acquire(pool).await.map_err(|e| refuse(&e))?;
-                let written = self.write(&mut taken.connection, &decision.sequenced, &decision.before).await;
-                match written.map_err(|e| refuse_commit(&e))? {
+                let write = self.write(&mut taken.connection, &decision.sequenced, &decision.before);
+                match replicated(Box::pin(write)).await.map_err(|e| refuse_commit(&e))? {
                     Written::All => {
                         decision.written();
                         slot.keep(pool, taken);
@@ -152,7 +153,7 @@ impl Append {
             self.make_streams(pool, streams).await?;
             return Box::pin(self.locked(pool, streams)).await;
         };
-        transaction.commit().await.map_err(|e| refuse_commit(&e))?;
+        replicated(transaction.commit()).await.map_err(|e| refuse_commit(&e))?;
         Ok(report)
     }
 
