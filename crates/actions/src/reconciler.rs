@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_deliveries::tables::JobState;
+use bowline_types::TenantId;
 use uuid::Uuid;
 
 use crate::lifecycle::CallRecord;
@@ -47,22 +48,22 @@ impl Service {
                     return false;
                 }
             };
-            let Some(last) = page.last() else { return is_complete };
-            after = last.id;
-            for call in page {
-                if let Err(error) = Box::pin(self.settle(kind, &call)).await {
-                    tracing::warn!(component = "actions", call_id = %call.id, %error, "A call cannot be settled; retrying");
-                    is_complete = false;
+            let Some(&(_, last)) = page.last() else { return is_complete };
+            after = last;
+            for (tenant_id, id) in page {
+                match Box::pin(self.settle(kind, tenant_id, id)).await {
+                    // The damage is logged, and no worker sends such a call.
+                    Ok(()) | Err(CallError::Damaged(_)) => {}
+                    Err(error) => {
+                        tracing::warn!(component = "actions", call_id = %id, %error, "A call cannot be settled; retrying");
+                        is_complete = false;
+                    }
                 }
             }
         }
     }
 
-    async fn settle(
-        &self,
-        kind: Unsettled,
-        &CallRecord { tenant_id, id, .. }: &CallRecord,
-    ) -> Result<(), CallError> {
+    async fn settle(&self, kind: Unsettled, tenant_id: TenantId, id: Uuid) -> Result<(), CallError> {
         match kind {
             Unsettled::Pending => self.load_for_update(tenant_id, id).await.map(drop),
             Unsettled::Outdated => self.cancel_call((tenant_id, id), outdated()).await.map(drop),

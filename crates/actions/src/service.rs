@@ -25,6 +25,7 @@ use uuid::Uuid;
 use crate::admission::Admission;
 use crate::lifecycle::{CallRecord, Outcome, Pending};
 use crate::responses::ActionSettings;
+use crate::tables::calls::CallRow;
 use crate::tables::groups::EnqueueGroups;
 use crate::tables::{actions, calls, documents};
 use crate::transitions::Request;
@@ -110,6 +111,40 @@ impl Service {
         self.describe(call).await
     }
 
+    async fn listed_outcome(&self, call: &CallRecord) -> Result<Outcome, StoreError> {
+        match call.state {
+            CallState::Succeeded => Ok(Outcome::default()),
+            // It can no longer be retried.
+            CallState::Failed if actions::of_version(&self.engine, call.version_id).await?.is_none() => {
+                Ok(Outcome { error: Some(outdated()), ..Outcome::default() })
+            }
+            _ => self.outcome(call).await,
+        }
+    }
+
+    /// The entry of a list for a call of which only the indexed columns can be read.
+    async fn describe_damaged(&self, tenant_id: TenantId, row: CallRow) -> Result<Call, StoreError> {
+        let mut names = actions::list(&self.engine, tenant_id).await?.into_iter().map(|action| action.name);
+        Ok(Call {
+            id: row.id,
+            action: names
+                .find(|name| actions::action_id(tenant_id, name) == row.action_id)
+                .unwrap_or_default(),
+            caller: row.caller,
+            state: row.state,
+            event_id: request_id(row.id),
+            story_id: row.story_id,
+            approval_id: None,
+            arguments: None,
+            result: None,
+            http_status: None,
+            error: Some(damaged()),
+            attempts: 0,
+            created_at: row.created_at,
+            updated_at: row.created_at,
+        })
+    }
+
     async fn outcome(&self, call: &CallRecord) -> Result<Outcome, StoreError> {
         if let Some(Pending::Outcome(outcome)) = &call.pending {
             return Ok(outcome.clone());
@@ -147,19 +182,19 @@ impl Calls for Service {
     }
 
     async fn state(&self, tenant_id: TenantId, id: Uuid) -> Result<Option<CallState>, StoreError> {
-        Ok(calls::get(&self.engine, tenant_id, id).await?.map(|call| call.state))
+        calls::state(&self.engine, tenant_id, id).await
     }
 
     async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<Call>, CallError> {
         let mut listed = Vec::new();
-        for call in calls::list(&self.engine, tenant_id, filter).await? {
-            let outcome = match call.state {
-                CallState::Succeeded => Outcome::default(),
-                // It can no longer be retried.
-                CallState::Failed if actions::of_version(&self.engine, call.version_id).await?.is_none() => {
-                    Outcome { error: Some(outdated()), ..Outcome::default() }
-                }
-                _ => self.outcome(&call).await?,
+        for mut row in calls::list(&self.engine, tenant_id, filter).await? {
+            let Some(call) = row.record.take() else {
+                listed.push(self.describe_damaged(tenant_id, row).await?);
+                continue;
+            };
+            let outcome = match self.listed_outcome(&call).await {
+                Err(StoreError::Internal(_)) => Outcome { error: Some(damaged()), ..Outcome::default() },
+                outcome => outcome?,
             };
             listed.push(summary(call, outcome));
         }
@@ -172,6 +207,10 @@ impl Calls for Service {
 
     async fn retry(&self, tenant_id: TenantId, id: Uuid) -> Result<Call, CallError> {
         let call = self.load(tenant_id, id).await?;
+        if call.state == CallState::AwaitingApproval && self.approval_outcome(&call).await?.is_some() {
+            self.approval_ended(tenant_id, id).await?;
+            return self.get(tenant_id, id, Duration::ZERO).await;
+        }
         if actions::of_version(&self.engine, call.version_id).await?.is_none() {
             let advice = match call.state {
                 CallState::Unknown => {
@@ -201,7 +240,11 @@ impl Calls for Service {
     }
 
     async fn approval_ended(&self, tenant_id: TenantId, id: Uuid) -> Result<(), CallError> {
-        let call = calls::get(&self.engine, tenant_id, id).await?;
+        let call = match calls::get(&self.engine, tenant_id, id).await {
+            // An error would stop the projection of all approvals. After a repair, `retry` continues the call.
+            Err(CallError::Damaged(_)) if self.state(tenant_id, id).await?.is_some() => return Ok(()),
+            found => found?,
+        };
         let Some(call) = call.filter(|call| call.state == CallState::AwaitingApproval) else { return Ok(()) };
         let denial = self.approved_path(&call, &self.request(&call).await?).await?.err();
         let decide = |call: &mut CallRecord| {
@@ -252,6 +295,7 @@ impl CopyEraser for Service {
             if (stream.store_id, event.envelope.event_type.as_str())
                 == (names::JOURNAL_STORE, names::ACTION_REQUESTED)
                 && let Some(request) = Request::of(event.clone())?.payload
+                // A damaged call is never sent, and is cancelled at dispatch after a repair.
                 && let Err(CallError::Interrupted(problem)) =
                     self.cancel_call((stream.tenant_id, request.call_id), erased()).await
             {
@@ -279,6 +323,10 @@ fn summary(call: CallRecord, outcome: Outcome) -> Call {
         created_at: call.created_at,
         updated_at: call.updated_at,
     }
+}
+
+fn damaged() -> CallProblem {
+    CallProblem::new("DAMAGED", "its stored record is damaged; run `bowline doctor`")
 }
 
 pub(crate) fn erased() -> CallProblem {

@@ -125,6 +125,9 @@ pub enum CallError {
     /// The request may have been accepted. Repeat it.
     #[error("{0}")]
     Interrupted(String),
+    /// A stored record cannot be used. Repeating the request does not help.
+    #[error("{0}")]
+    Damaged(String),
 }
 
 /// An action as its callers see it.
@@ -300,6 +303,12 @@ impl CallError {
 
 impl From<StoreError> for CallError {
     fn from(error: StoreError) -> Self {
+        if matches!(error, StoreError::Internal(_)) {
+            tracing::warn!(component = "actions", %error, "An operation on a call failed");
+            return Self::Damaged(
+                "a stored record is damaged, or the database has failed; see the node's log".to_owned(),
+            );
+        }
         ActionError::from(error).into()
     }
 }
@@ -315,7 +324,9 @@ impl From<ActionError> for CallError {
 impl From<CallError> for ActionError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Interrupted(problem) | CallError::Quota(problem) => Self::Interrupted(problem),
+            CallError::Interrupted(problem) | CallError::Quota(problem) | CallError::Damaged(problem) => {
+                Self::Interrupted(problem)
+            }
             other => Self::Rejected(other.to_string()),
         }
     }

@@ -232,7 +232,10 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         [
             call.id.to_string(),
             call.action,
-            call.state.as_str().to_owned(),
+            match &call.error {
+                Some(problem) if problem.code == "DAMAGED" => format!("{} (DAMAGED)", call.state.as_str()),
+                _ => call.state.as_str().to_owned(),
+            },
             call.caller,
             call.created_at.to_string(),
         ]

@@ -225,8 +225,11 @@ async fn withdraw(
     if let Some(calls) = automation.calls() {
         let states = [CallState::AwaitingApproval, CallState::Waiting, CallState::Running, CallState::Failed];
         for call in calls_in(calls.as_ref(), story, &states).await? {
-            let Call { id, state, .. } =
-                calls.cancel(tenant_id, call.id, reason).await.map_err(interrupted)?;
+            let Call { id, state, .. } = match calls.cancel(tenant_id, call.id, reason).await {
+                // The gate stops it after a repair. It must not keep the story's other work from being cancelled.
+                Err(CallError::Damaged(_)) => Call { state: CallState::Unknown, ..call },
+                cancelled => cancelled.map_err(interrupted)?,
+            };
             in_flight.extend((state.is_open() || state == CallState::Unknown).then(|| id.to_string()));
         }
     }

@@ -274,7 +274,7 @@ async fn call_request(
     let id = call_id(tenant_id, &action, &caller, &new.idempotency_key);
     let cause = match new.caused_by {
         // A repetition returns its call even if the story has been cancelled since.
-        Some(cause) if calls::get(&state.service.engine, tenant_id, id).await?.is_none() => {
+        Some(cause) if calls::state(&state.service.engine, tenant_id, id).await?.is_none() => {
             let unknown = || {
                 CallError::invalid(
                     "caused_by",

@@ -64,5 +64,8 @@ fn api_error(error: CallError) -> ApiError {
             .with_details(json!({ "reason": "open_calls" }))
             .with_retry_after(5),
         CallError::Interrupted(message) => ApiError::new(Code::ServiceUnavailable, message),
+        CallError::Damaged(message) => ApiError::new(Code::DatabaseError, message).with_details(
+            json!({ "fix": "run `bowline doctor`, and repair the record or restore a backup" }),
+        ),
     }
 }

@@ -53,18 +53,20 @@ pub(crate) async fn get(
     tenant_id: TenantId,
     name: &str,
 ) -> Result<Option<StoredAction>, StoreError> {
-    Ok(select(engine, "action_id", action_id(tenant_id, name)).await?.pop())
+    select(engine, "action_id", action_id(tenant_id, name)).await?.pop().transpose()
 }
 
 pub(crate) async fn of_version(
     engine: &Engine,
     version_id: Uuid,
 ) -> Result<Option<StoredAction>, StoreError> {
-    Ok(select(engine, "version_id", version_id).await?.pop())
+    select(engine, "version_id", version_id).await?.pop().transpose()
 }
 
+/// Omits damaged definitions, which are logged, and fail when they are read by name.
 pub(crate) async fn list(engine: &Engine, tenant_id: TenantId) -> Result<Vec<StoredAction>, StoreError> {
-    let mut actions = select(engine, "tenant_id", tenant_id.uuid()).await?;
+    let mut actions: Vec<_> =
+        select(engine, "tenant_id", tenant_id.uuid()).await?.into_iter().flatten().collect();
     actions.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(actions)
 }
@@ -135,12 +137,23 @@ pub(crate) fn sealed_secrets(key: RotatingKey) -> SealedColumn {
     }
 }
 
-async fn select(engine: &Engine, column: &str, id: Uuid) -> Result<Vec<StoredAction>, StoreError> {
-    let rows = sql(format!("SELECT details, sealed FROM named_actions WHERE {column} = $1"))
+async fn select(
+    engine: &Engine,
+    column: &str,
+    id: Uuid,
+) -> Result<Vec<Result<StoredAction, StoreError>>, StoreError> {
+    let rows = sql(format!("SELECT action_id, details, sealed FROM named_actions WHERE {column} = $1"))
         .bind(id)
         .read(engine)
         .await?;
-    decode(&rows, |row| Ok(StoredAction { sealed: row.get("sealed")?, ..row.json("details")? }))
+    decode(&rows, |row| {
+        let action_id: Uuid = row.get("action_id")?;
+        let sealed = row.get("sealed")?;
+        Ok(match row.json("details") {
+            Ok(action) => Ok(StoredAction { sealed, ..action }),
+            Err(_) => Err(StoreError::damaged_row("named_actions", action_id)),
+        })
+    })
 }
 
 /// The number of actions, for the doctor.

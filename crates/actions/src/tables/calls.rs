@@ -1,25 +1,41 @@
 //! The rows of calls. A row and its job change in one transaction.
 //!
-//! Rows are kept as long as events, so a key never expires.
+//! Rows are kept as long as events, so a key never expires. A damaged row never fails the reading of another one.
 
 use std::cmp::Reverse;
 
 use bowline_causation::Journal;
 use bowline_causation::call::request_id;
-use bowline_causation::calls::{CallFilter, CallState};
+use bowline_causation::calls::{CallError, CallFilter, CallState};
 use bowline_deliveries::JobOwner;
 use bowline_deliveries::dispatch::{AGENT_CALL, CALL_OWNER};
 use bowline_deliveries::tables::{self as jobs, JOBS, NewJob, control};
-use bowline_store::sql::{Statement, decode, only, sql};
+use bowline_store::sql::{Row, Statement, decode, only, sql};
 use bowline_store::{Engine, StoreError};
-use bowline_types::TenantId;
+use bowline_types::{EventId, TenantId, Timestamp};
 use serde_json::json;
 use uuid::Uuid;
 
 use super::actions::action_id;
 use crate::lifecycle::CallRecord;
 
+const COLUMNS: &str = "call_id, tenant_id, action_id, story_id, caller, created_at, revision, state, details";
+
 const OPEN: &str = "state IN ('awaiting_approval', 'waiting', 'running')";
+
+/// A row of a list.
+#[derive(Debug)]
+pub(crate) struct CallRow {
+    pub(crate) id: Uuid,
+    pub(crate) action_id: Uuid,
+    pub(crate) story_id: EventId,
+    pub(crate) caller: String,
+    pub(crate) created_at: Timestamp,
+    revision: i64,
+    pub(crate) state: CallState,
+    /// `None` if `details` is damaged.
+    pub(crate) record: Option<CallRecord>,
+}
 
 /// What happens to a call's job when its row is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +60,25 @@ pub(crate) async fn get(
     engine: &Engine,
     tenant_id: TenantId,
     id: Uuid,
-) -> Result<Option<CallRecord>, StoreError> {
-    Ok(read(engine, select("call_id = $1").bind(id)).await?.pop().filter(|call| call.tenant_id == tenant_id))
+) -> Result<Option<CallRecord>, CallError> {
+    let Some(row) = select("call_id = $1").bind(id).read_one(engine).await? else { return Ok(None) };
+    if row.get::<TenantId>("tenant_id")? != tenant_id {
+        return Ok(None);
+    }
+    record_of(&row, id)
+        .map(Some)
+        .ok_or_else(|| CallError::Damaged(format!("the record of call {id} is damaged")))
+}
+
+/// The state of a call, from its column.
+pub(crate) async fn state(
+    engine: &Engine,
+    tenant_id: TenantId,
+    id: Uuid,
+) -> Result<Option<CallState>, StoreError> {
+    let select = sql("SELECT tenant_id, state FROM action_calls WHERE call_id = $1").bind(id);
+    let Some(row) = select.read_one(engine).await? else { return Ok(None) };
+    Ok((row.get::<TenantId>("tenant_id")? == tenant_id).then(|| state_of(&row)))
 }
 
 /// Inserts revision 1, or replaces the previous revision. Returns false if another writer was faster.
@@ -105,7 +138,7 @@ pub(crate) async fn list(
     engine: &Engine,
     tenant_id: TenantId,
     filter: CallFilter,
-) -> Result<Vec<CallRecord>, StoreError> {
+) -> Result<Vec<CallRow>, StoreError> {
     let states = if filter.states.is_empty() { CallState::ALL.to_vec() } else { filter.states };
     let (at, id) = filter.before.map_or((i64::MAX, Uuid::max()), |(at, id)| (at.micros(), id));
     // One index serves each state in order, and another a whole story. `|| ''` and `coalesce` keep the planners on the second.
@@ -134,12 +167,12 @@ pub(crate) async fn list(
     Ok(calls)
 }
 
-/// The next 100 after an ID.
+/// The organizations and IDs of the next 100 after an ID.
 pub(crate) async fn unsettled(
     engine: &Engine,
     kind: Unsettled,
     after: Uuid,
-) -> Result<Vec<CallRecord>, StoreError> {
+) -> Result<Vec<(TenantId, Uuid)>, StoreError> {
     let condition = match kind {
         Unsettled::Pending => "has_pending = 1".to_owned(),
         Unsettled::WithoutJob => "state IN ('waiting', 'running')
@@ -148,8 +181,10 @@ pub(crate) async fn unsettled(
             "call_id IN (SELECT call_id FROM action_calls WHERE {OPEN} AND version_id NOT IN (SELECT version_id FROM named_actions))"
         ),
     };
-    read(engine, select(&format!("{condition} AND call_id > $1 ORDER BY call_id LIMIT 100")).bind(after))
-        .await
+    let page = sql(format!(
+        "SELECT tenant_id, call_id FROM action_calls WHERE {condition} AND call_id > $1 ORDER BY call_id LIMIT 100"
+    ));
+    decode(&page.bind(after).read(engine).await?, |row| Ok((row.get("tenant_id")?, row.get("call_id")?)))
 }
 
 fn upsert(call: &CallRecord) -> Statement {
@@ -171,11 +206,37 @@ fn upsert(call: &CallRecord) -> Statement {
 }
 
 fn select(condition: &str) -> Statement {
-    sql(format!("SELECT details FROM action_calls WHERE {condition}"))
+    sql(format!("SELECT {COLUMNS} FROM action_calls WHERE {condition}"))
 }
 
-async fn read(engine: &Engine, select: Statement) -> Result<Vec<CallRecord>, StoreError> {
-    decode(&select.read(engine).await?, |row| row.json("details"))
+async fn read(engine: &Engine, select: Statement) -> Result<Vec<CallRow>, StoreError> {
+    decode(&select.read(engine).await?, |row| {
+        let id = row.get("call_id")?;
+        Ok(CallRow {
+            id,
+            action_id: row.get("action_id")?,
+            story_id: row.get("story_id")?,
+            caller: row.get("caller")?,
+            created_at: row.get("created_at")?,
+            revision: row.get("revision")?,
+            state: state_of(row),
+            record: record_of(row, id),
+        })
+    })
+}
+
+/// Logs a damaged row once.
+fn record_of(row: &Row, id: Uuid) -> Option<CallRecord> {
+    let details = row.get::<String>("details").ok();
+    let record =
+        details.and_then(|text| serde_json::from_str::<CallRecord>(&text).ok()).filter(|call| call.id == id);
+    record.ok_or_else(|| StoreError::damaged_row("action_calls", id)).ok()
+}
+
+/// A call whose state cannot be read may have taken effect.
+fn state_of(row: &Row) -> CallState {
+    let name = row.get::<String>("state").unwrap_or_default();
+    CallState::ALL.into_iter().find(|state| state.as_str() == name).unwrap_or(CallState::Unknown)
 }
 
 fn job_of(call: &CallRecord) -> NewJob {

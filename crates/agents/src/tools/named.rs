@@ -109,7 +109,11 @@ impl Tools {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
-                Err(CallError::Interrupted(problem) | CallError::KeyReused(problem)) => {
+                Err(
+                    CallError::Interrupted(problem)
+                    | CallError::KeyReused(problem)
+                    | CallError::Damaged(problem),
+                ) => {
                     self.report_to_operator(
                         asked,
                         &format!("the outcome of call {id} is unknown: {problem}"),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_causation::calls::{CallProblem, CallState};
+use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_causation::{ActionError, ActionRequest};
 use bowline_runtime::FAILED_CALL_MARKER;
 use bowline_types::EventId;
@@ -22,6 +22,9 @@ use crate::uncertainty::rules_out_effect;
 
 /// Tries to record an attempt's end, one per second, so that a failover does not lose the response.
 const RECORDINGS_MAX: usize = 60;
+
+/// The job of a damaged call waits for its repair.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct CallAttempt {
     dispatcher: Arc<dyn Dispatcher>,
@@ -52,6 +55,11 @@ impl CallAttempt {
                     _ => {}
                 }
                 Err(Box::new(ended))
+            }
+            Err(CallError::Damaged(problem)) => {
+                let mut waiting = postpone(DAMAGE_PAUSE);
+                waiting.report.error = Some(format!("DAMAGED: {problem}"));
+                Err(waiting)
             }
             Err(error) => {
                 let mut waiting = postpone(BUSY_PAUSE);
