@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use crate::approval::approval_of;
 use crate::lifecycle::{CallRecord, Pending};
+use crate::open_calls::{OpenCalls, Reservation};
 use crate::service::{Service, no_such_action};
 use crate::tables::actions::{self, StoredAction, action_id};
 use crate::tables::calls::{self, JobChange};
@@ -35,12 +36,8 @@ const SCHEMA_CACHE_BYTES_MAX: usize = 32 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     schemas: Mutex<HashMap<Uuid, Arc<InputSchema>>>,
-    /// The action, caller and ID of each request that has no row yet, in order of arrival.
-    unsaved: Mutex<Vec<(Uuid, String, Uuid)>>,
+    open_calls: OpenCalls,
 }
-
-/// An entry of [`Admission::unsaved`].
-struct Reservation<'a>(&'a Admission, Uuid);
 
 impl Service {
     pub(crate) async fn admit(&self, new: CallRequest) -> Result<CallRecord, CallError> {
@@ -144,16 +141,17 @@ impl Service {
         caller: &str,
         id: Uuid,
     ) -> Result<Reservation<'_>, CallError> {
-        let (action_id, limit) =
-            (action_id(action.tenant_id, &action.name), action.definition.open_calls_max);
-        let (reservation, ahead) = self.admission.reserve(action_id, caller, id);
-        if calls::count_open(&self.engine, action_id, caller).await? + ahead >= u64::from(limit) {
-            return Err(CallError::Quota(format!(
+        let action_id = action_id(action.tenant_id, &action.name);
+        let limit = action.definition.open_calls_max;
+        let count = calls::count_open(&self.engine, action_id, caller);
+        let reserved =
+            self.admission.open_calls.reserve((action_id, caller.to_owned()), id, limit.into(), count);
+        reserved.await?.ok_or_else(|| {
+            CallError::Quota(format!(
                 "`{caller}` has {limit} open calls of `{}`, its open_calls_max",
                 action.name
-            )));
-        }
-        Ok(reservation)
+            ))
+        })
     }
 
     /// The row follows the stored event, which an interrupted request may have written under an earlier definition.
@@ -207,15 +205,6 @@ impl Service {
 }
 
 impl Admission {
-    /// Also returns the number of the caller's other requests that arrived earlier.
-    fn reserve(&self, action_id: Uuid, caller: &str, id: Uuid) -> (Reservation<'_>, u64) {
-        let mut unsaved = self.unsaved.lock().unwrap_or_else(PoisonError::into_inner);
-        let ahead =
-            unsaved.iter().filter(|other| other.0 == action_id && other.1 == caller && other.2 != id).count();
-        unsaved.push((action_id, caller.to_owned(), id));
-        (Reservation(self, id), ahead as u64)
-    }
-
     async fn check_schema(&self, action: &StoredAction, arguments: String) -> Result<(), CallError> {
         let Some(source) = &action.definition.input_schema else { return Ok(()) };
         let cached =
@@ -239,12 +228,6 @@ impl Admission {
         fault.map_or(Ok(()), |fault| {
             Err(CallError::invalid(format!("arguments{}", fault.path.replace('/', ".")), fault.problem))
         })
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        self.0.unsaved.lock().unwrap_or_else(PoisonError::into_inner).retain(|other| other.2 != self.1);
     }
 }
 

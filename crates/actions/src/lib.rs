@@ -17,6 +17,7 @@ mod dispatch;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lifecycle;
+mod open_calls;
 mod owners;
 mod part;
 mod reconciler;
