@@ -17,11 +17,14 @@ use bowline_types::EventId;
 use serde_json::json;
 
 use crate::approval::Denial;
-use crate::lifecycle::CallRecord;
+use crate::lifecycle::{CallRecord, InFlight};
 use crate::service::{Service, erased, outdated};
 use crate::tables::actions::{self, StoredAction, action_id};
 
 const STOP_POLL: Duration = Duration::from_secs(1);
+/// Long enough for a failover.
+const REVERT_RETRIES_MAX: u32 = 60;
+const REVERT_INTERVAL: Duration = Duration::from_secs(1);
 
 enum Obstacle {
     Wait(Duration, CallProblem),
@@ -38,36 +41,16 @@ impl From<StoreError> for Obstacle {
 #[async_trait]
 impl Dispatcher for Service {
     async fn begin(&self, job: &ClaimedJob) -> Result<Dispatch, CallError> {
+        let mut started = None;
         loop {
-            let before = self.load_for_update(job.tenant_id, job.job_id).await?;
-            if !before.is_queued() {
-                return Ok(Dispatch::Ended(before.state));
-            }
-            let (mut call, has_begun) = (before.clone(), self.has_begun(&before).await?);
-            let mut permit = None;
-            if self.has_succeeded(&call).await? {
-                call.succeed();
-            } else {
-                match Box::pin(self.authorize(&call, has_begun)).await {
-                    Ok(authorized) => {
-                        call.dispatch(job.claim, has_begun, self.now());
-                        permit = Some(authorized).filter(|_| call.is_queued());
-                    }
-                    Err(Obstacle::Denied((state, problem))) => call.end(state, problem),
-                    Err(Obstacle::Wait(wait, problem)) => {
-                        call.last_problem = Some(problem.clone());
-                        self.replace(&before, call).await?;
-                        return Ok(Dispatch::Wait(wait, problem));
-                    }
-                    Err(Obstacle::Store(error)) => return Err(error.into()),
+            match Box::pin(self.try_begin(job, &mut started)).await {
+                Ok(Some(dispatch)) => return Ok(dispatch),
+                // A write that seems to have lost a race may have been made by a group whose response was lost.
+                Ok(None) => self.revert_start(job, started.take()).await?,
+                Err(error) => {
+                    self.revert_start(job, started).await?;
+                    return Err(error);
                 }
-            }
-            if let Some((call, permit)) = self.replace(&before, call).await?.zip(permit) {
-                // An agent's stop does not write the row, so it is checked again.
-                if has_begun || self.require_active_agent(&call).await.is_ok() {
-                    return Ok(Dispatch::Send(Box::new(permit)));
-                }
-                self.finish(job, &AttemptEnd::Postponed).await?;
             }
         }
     }
@@ -89,6 +72,66 @@ impl Dispatcher for Service {
 }
 
 impl Service {
+    /// Returns `None` if the call has changed meanwhile. `started` is set before the start of an attempt is written.
+    async fn try_begin(
+        &self,
+        job: &ClaimedJob,
+        started: &mut Option<InFlight>,
+    ) -> Result<Option<Dispatch>, CallError> {
+        let before = self.load_for_update(job.tenant_id, job.job_id).await?;
+        if !before.is_queued() {
+            return Ok(Some(Dispatch::Ended(before.state)));
+        }
+        let mut call = before.clone();
+        if self.has_succeeded(&call).await? {
+            call.succeed();
+            return self.replace(&before, call).await.map(|_| None);
+        }
+        let has_begun = self.has_begun(&call).await?;
+        let authorization = match Box::pin(self.authorize(&call, has_begun)).await {
+            Ok(authorization) => authorization,
+            Err(Obstacle::Denied((state, problem))) => {
+                call.end(state, problem);
+                return self.replace(&before, call).await.map(|_| None);
+            }
+            Err(Obstacle::Wait(wait, problem)) => {
+                call.last_problem = Some(problem.clone());
+                self.replace(&before, call).await?;
+                return Ok(Some(Dispatch::Wait(wait, problem)));
+            }
+            Err(Obstacle::Store(error)) => return Err(error.into()),
+        };
+        call.dispatch(job.claim, has_begun, self.now());
+        *started = call.in_flight;
+        let Some(call) = self.replace(&before, call).await?.filter(CallRecord::is_queued) else {
+            return Ok(None);
+        };
+        // An agent's stop does not write the row, so it is checked again, last of all.
+        let may_send = has_begun || self.require_active_agent(&call).await.is_ok();
+        Ok(may_send.then(|| Dispatch::Send(Box::new(authorization))))
+    }
+
+    /// Takes back the start of an attempt that was not sent. Otherwise the next dispatch would make the call `unknown`.
+    async fn revert_start(&self, job: &ClaimedJob, started: Option<InFlight>) -> Result<(), CallError> {
+        if started.is_none() {
+            return Ok(());
+        }
+        let mut retries = REVERT_RETRIES_MAX;
+        loop {
+            let reverted = async {
+                if self.load(job.tenant_id, job.job_id).await?.in_flight == started {
+                    self.finish(job, &AttemptEnd::Postponed).await?;
+                }
+                Ok::<_, CallError>(())
+            };
+            match Box::pin(reverted).await {
+                Err(CallError::Interrupted(_)) if retries > 0 => retries -= 1,
+                result => return result,
+            }
+            tokio::time::sleep(REVERT_INTERVAL).await;
+        }
+    }
+
     /// Whether an earlier attempt has appended `action.succeeded`.
     pub(crate) async fn has_succeeded(&self, call: &CallRecord) -> Result<bool, StoreError> {
         Ok(call.attempts > 0 && self.journal().get(call.tenant_id, success_id(call.id)).await?.is_some())

@@ -14,6 +14,9 @@ use uuid::Uuid;
 /// The code of an outcome that an administrator has declared.
 pub(crate) const RESOLVED: &str = "RESOLVED";
 
+/// The job's claim and the start of an attempt.
+pub(crate) type InFlight = (u32, Timestamp);
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CallRecord {
     pub(crate) id: Uuid,
@@ -41,8 +44,7 @@ pub(crate) struct CallRecord {
     /// Why it is waiting. It can quote a response, so it is removed when the call ends.
     #[serde(default)]
     pub(crate) last_problem: Option<CallProblem>,
-    /// The job's claim and the start of the attempt that is in flight.
-    pub(crate) in_flight: Option<(u32, Timestamp)>,
+    pub(crate) in_flight: Option<InFlight>,
     /// The earliest time at which it may have taken effect.
     pub(crate) uncertain_since: Option<Timestamp>,
     /// The database's timeline, if a failover could lose the start of the next attempt. No event records that start.
