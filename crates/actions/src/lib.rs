@@ -16,6 +16,7 @@ mod definition;
 mod dispatch;
 #[doc(hidden)]
 pub mod fuzzing;
+mod group_commit;
 mod lifecycle;
 mod open_calls;
 mod owners;

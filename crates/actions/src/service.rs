@@ -26,7 +26,7 @@ use crate::admission::Admission;
 use crate::lifecycle::{CallRecord, Outcome, Pending};
 use crate::responses::ActionSettings;
 use crate::tables::calls::CallRow;
-use crate::tables::groups::EnqueueGroups;
+use crate::tables::groups::WriteGroups;
 use crate::tables::{actions, calls, documents};
 use crate::transitions::Request;
 
@@ -42,7 +42,7 @@ pub(crate) struct Service {
     pub(crate) automation: Automation,
     pub(crate) engine: Engine,
     pub(crate) admission: Admission,
-    pub(crate) groups: EnqueueGroups,
+    pub(crate) groups: WriteGroups,
     /// The calls that this process ends.
     pub(crate) ended: broadcast::Sender<Uuid>,
     jobs: Arc<dyn JobStore>,
@@ -56,7 +56,7 @@ impl Service {
             automation,
             engine,
             admission: Admission::default(),
-            groups: EnqueueGroups::default(),
+            groups: WriteGroups::default(),
             ended: broadcast::Sender::new(256),
             jobs,
         }

@@ -8,7 +8,7 @@ use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_causation::{ActionError, CausedBy, Journal, NewEvent, names};
 use bowline_deliveries::dispatch::Response;
 use bowline_store::continuity::timeline;
-use bowline_store::{Engine, StoreError, StoredEvent};
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
 use bowline_ves::Envelope;
 use serde_json::json;
@@ -102,10 +102,7 @@ impl Service {
                 .filter(|current| !current.is_synchronous)
                 .map(|current| current.id);
         }
-        let is_saved = match (job, &self.engine) {
-            (JobChange::Enqueue, Engine::Postgres(_)) => self.groups.enqueue(&self.engine, call).await?,
-            _ => calls::save(&self.engine, call, job).await?,
-        };
+        let is_saved = self.groups.save(&self.engine, call, job).await?;
         if !call.state.is_open() && call.pending.is_none() {
             self.ended.send(call.id).ok();
         }

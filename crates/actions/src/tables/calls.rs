@@ -3,6 +3,7 @@
 //! Rows are kept as long as events, so a key never expires. A damaged row never fails the reading of another one.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use bowline_causation::Journal;
 use bowline_causation::call::request_id;
@@ -10,7 +11,7 @@ use bowline_causation::calls::{CallError, CallFilter, CallState};
 use bowline_deliveries::JobOwner;
 use bowline_deliveries::dispatch::{AGENT_CALL, CALL_OWNER};
 use bowline_deliveries::tables::{self as jobs, JOBS, NewJob, control};
-use bowline_store::sql::{Row, Statement, decode, only, sql};
+use bowline_store::sql::{Row, Statement, by_engine, decode, only, sql};
 use bowline_store::{Engine, StoreError};
 use bowline_types::{EventId, TenantId, Timestamp};
 use serde_json::json;
@@ -38,7 +39,7 @@ pub(crate) struct CallRow {
 }
 
 /// What happens to a call's job when its row is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum JobChange {
     Keep,
     Enqueue,
@@ -81,40 +82,38 @@ pub(crate) async fn state(
     Ok((row.get::<TenantId>("tenant_id")? == tenant_id).then(|| state_of(&row)))
 }
 
-/// Inserts revision 1, or replaces the previous revision. Returns false if another writer was faster.
-pub(crate) async fn save(engine: &Engine, call: &CallRecord, change: JobChange) -> Result<bool, StoreError> {
-    let (id, now) = (call.id, call.updated_at);
-    match (change, engine) {
-        (JobChange::Enqueue, _) => Ok(enqueue(engine, vec![call.clone()]).await? == [true]),
-        (JobChange::Keep, Engine::Postgres(_)) => Ok(!upsert(call).autocommit(engine).await?.is_empty()),
-        _ => {
-            let upsert = upsert(call);
-            let saved = engine.transact_grouped(move |tx| {
-                Box::pin(async move {
-                    let is_saved = upsert.execute(tx).await? > 0;
-                    if is_saved && change == JobChange::Withdraw {
-                        control::withdraw(tx, id, now).await?;
-                    }
-                    Ok(is_saved)
-                })
-            });
-            saved.await
-        }
-    }
-}
-
-/// [`save`] with [`JobChange::Enqueue`] for several calls in one transaction.
-pub(super) async fn enqueue(engine: &Engine, calls: Vec<CallRecord>) -> Result<Vec<bool>, StoreError> {
+/// For each call, inserts revision 1 or replaces the previous revision. Its result is false if another writer was faster.
+pub(super) async fn save(
+    engine: &Engine,
+    calls: Vec<CallRecord>,
+    change: JobChange,
+) -> Result<Vec<bool>, StoreError> {
     let Some(now) = calls.iter().map(|call| call.updated_at).max() else { return Ok(Vec::new()) };
-    let (upserts, mut new): (Vec<_>, Vec<_>) = calls.iter().map(|call| (upsert(call), job_of(call))).unzip();
+    let upsert = upsert(&calls);
+    let ids: Vec<Uuid> = calls.iter().map(|call| call.id).collect();
+    if let (JobChange::Keep, Engine::Postgres(_)) = (change, engine) {
+        return saved_of(&ids, &upsert.autocommit(engine).await?);
+    }
+    let new: Vec<NewJob> =
+        if change == JobChange::Enqueue { calls.iter().map(job_of).collect() } else { Vec::new() };
     let saved = engine.transact_grouped(move |tx| {
         Box::pin(async move {
-            let (tags, mut saved) = (jobs::lock_tags(tx, &new).await?, Vec::new());
-            for upsert in upserts {
-                saved.push(upsert.execute(tx).await? > 0);
+            // The tags are locked before the rows, as by every other writer of jobs.
+            let tags = if new.is_empty() { None } else { Some(jobs::lock_tags(tx, &new).await?) };
+            let saved = saved_of(&ids, &upsert.query(tx).await?)?;
+            if change == JobChange::Withdraw {
+                for (id, is_saved) in ids.iter().zip(&saved) {
+                    if *is_saved {
+                        control::withdraw(tx, *id, now).await?;
+                    }
+                }
             }
-            new = new.into_iter().zip(&saved).filter_map(|(job, is_saved)| is_saved.then_some(job)).collect();
-            if !new.is_empty() && jobs::insert(tx, tags, &new, now).await? < new.len() as u64 {
+            let new: Vec<_> =
+                new.into_iter().zip(&saved).filter_map(|(job, is_saved)| is_saved.then_some(job)).collect();
+            if let Some(tags) = tags
+                && !new.is_empty()
+                && jobs::insert(tx, tags, &new, now).await? < new.len() as u64
+            {
                 for job in &new {
                     if control::revive(tx, job.job_id, now).await? {
                         tx.raise(JOBS);
@@ -187,22 +186,37 @@ pub(crate) async fn unsettled(
     decode(&page.bind(after).read(engine).await?, |row| Ok((row.get("tenant_id")?, row.get("call_id")?)))
 }
 
-fn upsert(call: &CallRecord) -> Statement {
-    const SQL: &str = "INSERT INTO action_calls VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
-        ON CONFLICT (call_id) DO UPDATE SET revision = $8, state = $9, has_pending = $10, details = $11
-        WHERE action_calls.revision = $8 - 1 RETURNING revision";
-    sql(SQL)
-        .bind(call.id)
-        .bind(call.tenant_id)
-        .bind(action_id(call.tenant_id, &call.action))
-        .bind(call.version_id)
-        .bind(call.story_id.uuid())
-        .bind(&call.caller)
-        .bind(call.created_at.micros())
-        .bind(call.revision)
-        .bind(call.state.as_str())
-        .bind(i64::from(call.pending.is_some()))
-        .bind(json!(call).to_string())
+/// Of several changes of one call, only the first is written. Rows are locked in the order of their IDs, so groups cannot deadlock.
+fn upsert(calls: &[CallRecord]) -> Statement {
+    const NAMES: &str = "call_id, tenant_id, action_id, version_id, story_id, caller, created_at, revision, state, has_pending, details";
+    let mut calls: Vec<&CallRecord> = calls.iter().collect();
+    calls.sort_by_key(|call| call.id);
+    calls.dedup_by_key(|call| call.id);
+    let text = by_engine(|dialect| {
+        format!(
+            "INSERT INTO action_calls SELECT * FROM {} WHERE true ON CONFLICT (call_id) DO UPDATE
+             SET revision = excluded.revision, state = excluded.state, has_pending = excluded.has_pending, details = excluded.details
+             WHERE action_calls.revision = excluded.revision - 1 RETURNING call_id",
+            dialect.lists(1, NAMES)
+        )
+    });
+    text.bind_each(calls.iter().map(|call| call.id))
+        .bind_each(calls.iter().map(|call| call.tenant_id))
+        .bind_each(calls.iter().map(|call| action_id(call.tenant_id, &call.action)))
+        .bind_each(calls.iter().map(|call| call.version_id))
+        .bind_each(calls.iter().map(|call| call.story_id))
+        .bind_each(calls.iter().map(|call| &call.caller))
+        .bind_each(calls.iter().map(|call| call.created_at.micros()))
+        .bind_each(calls.iter().map(|call| call.revision))
+        .bind_each(calls.iter().map(|call| call.state.as_str()))
+        .bind_each(calls.iter().map(|call| i64::from(call.pending.is_some())))
+        .bind_each(calls.iter().map(|call| json!(call).to_string()))
+}
+
+/// For each ID, whether [`upsert`] wrote that change.
+fn saved_of(ids: &[Uuid], written: &[Row]) -> Result<Vec<bool>, StoreError> {
+    let mut written: HashSet<Uuid> = decode(written, |row| row.get("call_id"))?.into_iter().collect();
+    Ok(ids.iter().map(|id| written.remove(id)).collect())
 }
 
 fn select(condition: &str) -> Statement {

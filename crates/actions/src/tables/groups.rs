@@ -1,128 +1,47 @@
-//! Group commit for the calls that a tenant enqueues concurrently on PostgreSQL.
+//! Group commit for the calls that a tenant writes concurrently on PostgreSQL.
 //!
 //! Enqueueing locks the tenant's tags until the commit. Separate transactions would wait for that lock one by one, each
-//! holding a pooled connection.
+//! holding a pooled connection. Other writes are grouped to save statements and commits.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bowline_store::{Engine, StoreError};
 use bowline_types::TenantId;
-use tokio::sync::oneshot;
 
-use super::calls;
+use super::calls::{self, JobChange};
+use crate::group_commit::{Queue, lock};
 use crate::lifecycle::CallRecord;
 
-/// The queues of the tenants that are enqueueing calls.
+type Queues = HashMap<(TenantId, JobChange), Weak<Queue<CallRecord>>>;
+
+/// The queues of the tenants that are writing calls.
 #[derive(Debug, Default)]
-pub(crate) struct EnqueueGroups(Mutex<HashMap<TenantId, Weak<Queue<CallRecord>>>>);
+pub(crate) struct WriteGroups(Mutex<Queues>);
 
-#[derive(Debug)]
-struct Queue<T> {
-    waiting: Mutex<Vec<(T, Reply)>>,
-    turn: tokio::sync::Mutex<()>,
-}
-
-type Reply = oneshot::Sender<Result<bool, StoreError>>;
-
-impl EnqueueGroups {
-    /// Saves a call and enqueues its job. Returns false if another writer was faster.
-    pub(crate) async fn enqueue(&self, engine: &Engine, call: &CallRecord) -> Result<bool, StoreError> {
-        self.queue_of(call.tenant_id).submit(call, |group| calls::enqueue(engine, group)).await
+impl WriteGroups {
+    /// Saves a call and changes its job. Returns false if another writer was faster.
+    pub(crate) async fn save(
+        &self,
+        engine: &Engine,
+        call: &CallRecord,
+        change: JobChange,
+    ) -> Result<bool, StoreError> {
+        let write = |group| calls::save(engine, group, change);
+        match engine {
+            // Its single writer already groups transactions.
+            Engine::Sqlite(_) => Ok(write(vec![call.clone()]).await? == [true]),
+            Engine::Postgres(_) => self.queue_of(call.tenant_id, change).submit(call, write).await,
+        }
     }
 
-    fn queue_of(&self, tenant_id: TenantId) -> Arc<Queue<CallRecord>> {
+    fn queue_of(&self, tenant_id: TenantId, change: JobChange) -> Arc<Queue<CallRecord>> {
         let mut queues = lock(&self.0);
-        queues.get(&tenant_id).and_then(Weak::upgrade).unwrap_or_else(|| {
+        queues.get(&(tenant_id, change)).and_then(Weak::upgrade).unwrap_or_else(|| {
             queues.retain(|_, queue| queue.strong_count() > 0);
             let queue = Arc::new(Queue::new());
-            queues.insert(tenant_id, Arc::downgrade(&queue));
+            queues.insert((tenant_id, change), Arc::downgrade(&queue));
             queue
         })
-    }
-}
-
-impl<T: Clone> Queue<T> {
-    fn new() -> Self {
-        Self { waiting: Mutex::default(), turn: tokio::sync::Mutex::default() }
-    }
-
-    /// Callers take turns at writing all waiting items. If one is cancelled during its turn, the others submit theirs again.
-    async fn submit<F>(&self, item: &T, write: impl Fn(Vec<T>) -> F) -> Result<bool, StoreError>
-    where
-        F: Future<Output = Result<Vec<bool>, StoreError>>,
-    {
-        loop {
-            let (reply, mut response) = oneshot::channel();
-            lock(&self.waiting).push((item.clone(), reply));
-            let _turn = tokio::select! {
-                biased;
-                Ok(result) = &mut response => return result,
-                turn = self.turn.lock() => turn,
-            };
-            let waiting = std::mem::take(&mut *lock(&self.waiting));
-            let (group, replies): (Vec<T>, Vec<Reply>) =
-                waiting.into_iter().filter(|(_, reply)| !reply.is_closed()).unzip();
-            let written = write(group).await;
-            for (index, reply) in replies.into_iter().enumerate() {
-                reply.send(written.as_ref().map(|saved| saved[index]).map_err(Clone::clone)).ok();
-            }
-            if let Ok(result) = response.try_recv() {
-                return result;
-            }
-        }
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::Pin;
-    use std::task::{Context, Poll, Waker};
-
-    use tokio::sync::Semaphore;
-
-    use super::*;
-
-    fn poll<F: Future>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
-        future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-    }
-
-    #[test]
-    fn waiting_items_share_a_write_and_survive_its_cancellation() {
-        let (queue, commits, groups) = (Queue::new(), Semaphore::new(0), Mutex::new(Vec::new()));
-        let write = |group: Vec<u8>| {
-            lock(&groups).push(group.clone());
-            let commits = &commits;
-            async move {
-                commits.acquire().await.unwrap().forget();
-                match group.contains(&1) {
-                    true => Err(StoreError::Unavailable("offline".to_owned())),
-                    false => Ok(group.iter().map(|item| item % 2 == 0).collect()),
-                }
-            }
-        };
-        let items = [1, 2, 3, 4, 5];
-        let [mut first, mut second, mut third, mut fourth, mut abandoned] =
-            items.each_ref().map(|item| Box::pin(queue.submit(item, write)));
-        for caller in [&mut first, &mut second, &mut third, &mut fourth, &mut abandoned] {
-            assert!(poll(caller).is_pending());
-        }
-        drop(abandoned);
-        commits.add_permits(1);
-        assert!(matches!(poll(&mut first), Poll::Ready(Err(StoreError::Unavailable(_)))));
-        assert!(poll(&mut second).is_pending());
-        drop(second);
-
-        commits.add_permits(10);
-        assert!(poll(&mut third).is_pending());
-        assert!(poll(&mut fourth).is_pending());
-        assert!(matches!(poll(&mut third), Poll::Ready(Ok(false))));
-        assert!(matches!(poll(&mut fourth), Poll::Ready(Ok(true))));
-        lock(&groups).retain(|group| !group.is_empty());
-        assert_eq!(*lock(&groups), [vec![1], vec![2, 3, 4], vec![3], vec![4]]);
     }
 }
