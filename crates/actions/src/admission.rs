@@ -12,7 +12,7 @@ use bowline_causation::{ActionError, AppendedEvent, CausedBy, NewEvent, names};
 use bowline_schemas::InputSchema;
 use bowline_store::StoreError;
 use bowline_store::continuity::await_standby;
-use bowline_types::{AgentId, json_tree_bytes};
+use bowline_types::{AgentId, Timestamp, json_tree_bytes};
 use bowline_ves::canonicalize;
 use bowline_workflow::hash_of;
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ impl Service {
         let event = self.journal().record(event).await.map_err(|error| rejected("arguments", error))?;
         let requested = Request::payload_of(&event.envelope)?;
         require_same(&new, requested.as_ref())?;
-        let mut call = Box::pin(self.new_record(action, &event, requested)).await?;
+        let mut call = Box::pin(self.new_record(action, &event, requested, new.pending_since)).await?;
         let job = if call.is_queued() { JobChange::Enqueue } else { JobChange::Keep };
         if self.save(&mut call, job).await? && call.pending.is_none() {
             Ok(call)
@@ -160,6 +160,7 @@ impl Service {
         action: StoredAction,
         event: &AppendedEvent,
         payload: Option<Requested>,
+        pending_since: Option<Timestamp>,
     ) -> Result<CallRecord, CallError> {
         let requested = payload
             .ok_or_else(|| CallError::KeyReused("the arguments of this call were erased".to_owned()))?;
@@ -168,6 +169,11 @@ impl Service {
         let caused_by = CausedBy::of(&event.envelope)
             .ok_or_else(|| StoreError::damaged(format!("call {} names no cause", requested.call_id)))?;
         let causes = self.journal().path_of(action.tenant_id, &caused_by).await?;
+        // Nothing but evidence shows whether a client's call is a repetition.
+        let uncertain_since = match requested.caller.starts_with("client:") {
+            true => None,
+            false => self.automation.doubtful_since(action.tenant_id, &causes, pending_since).await?,
+        };
         let via = caused_by.via;
         let now = self.now();
         Ok(CallRecord {
@@ -194,7 +200,9 @@ impl Service {
             attempts_before: 0,
             last_problem: None,
             in_flight: None,
-            uncertain_since: None,
+            uncertain_since,
+            absorbed_until: None,
+            lost_state: None,
             timeline: None,
             cancellation: None,
             is_requeued: false,

@@ -1,4 +1,4 @@
-//! Carries the restrictions of named actions over a restore.
+//! Carries the restrictions of named actions, and the evidence of their calls, over a restore.
 //!
 //! An action keeps only the callers that both states permit. One that was redefined keeps none, because the lost change may have
 //! added an approval.
@@ -13,15 +13,38 @@ use crate::definition::Definition;
 use crate::responses::ActionSettings;
 use crate::service::Service;
 use crate::tables::access::{Access, AccessRecord, CARRIED_TABLES};
-use crate::tables::{actions, documents};
+use crate::tables::{actions, documents, lost_calls};
+
+const TABLES: &[CarriedTable] = &[CARRIED_TABLES[0], lost_calls::CALLS, lost_calls::EVIDENCE];
 
 #[async_trait]
 impl CarryOver for Service {
     fn tables(&self) -> &'static [CarriedTable] {
-        CARRIED_TABLES
+        TABLES
     }
 
-    async fn apply(&self, _: &str, entry: &Entry) -> Result<(), StoreError> {
+    async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError> {
+        self.apply_page(kind, std::slice::from_ref(entry)).await
+    }
+
+    async fn apply_page(&self, kind: &str, entries: &[Entry]) -> Result<(), StoreError> {
+        if [lost_calls::CALLS.kind, lost_calls::EVIDENCE.kind].contains(&kind) {
+            let evidence = entries.iter().map(Entry::parse).collect::<Result<_, _>>()?;
+            return lost_calls::add(&self.engine, evidence).await.map(drop);
+        }
+        for entry in entries {
+            self.restrict(entry).await?;
+        }
+        Ok(())
+    }
+
+    async fn recover(&self) -> Result<(), StoreError> {
+        self.publish_evidence().await
+    }
+}
+
+impl Service {
+    async fn restrict(&self, entry: &Entry) -> Result<(), StoreError> {
         let (record, engine) = (entry.parse::<AccessRecord>()?, &self.engine);
         if !record.is_lost(engine).await? {
             return Ok(());

@@ -17,11 +17,13 @@ use bowline_types::EventId;
 use serde_json::json;
 
 use crate::approval::Denial;
+use crate::evidence::Evidence;
 use crate::lifecycle::{CallRecord, InFlight};
 use crate::service::{Service, erased, outdated};
 use crate::tables::actions::{self, StoredAction, action_id};
 
-const STOP_POLL: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
+const SEND_LOG_RETRY: Duration = Duration::from_secs(5);
 /// Long enough for a failover.
 const REVERT_RETRIES_MAX: u32 = 60;
 const REVERT_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,6 +67,9 @@ impl Dispatcher for Service {
             let mut call = before.clone();
             call.finish(job.claim, end, has_begun, self.now());
             if let Some(call) = self.replace(&before, call).await? {
+                if matches!(end, AttemptEnd::Succeeded(_)) && !call.is_native() {
+                    self.send_log.note_success(Evidence::of(&call));
+                }
                 return Ok(call.state);
             }
         }
@@ -78,6 +83,8 @@ impl Service {
         job: &ClaimedJob,
         started: &mut Option<InFlight>,
     ) -> Result<Option<Dispatch>, CallError> {
+        // Asked before the call is read, so that the call has the evidence of every node that has reported.
+        let awaits_evidence = self.awaits_evidence().await?;
         let before = self.load_for_update(job.tenant_id, job.job_id).await?;
         if !before.is_queued() {
             return Ok(Some(Dispatch::Ended(before.state)));
@@ -88,7 +95,12 @@ impl Service {
             return self.replace(&before, call).await.map(|_| None);
         }
         let has_begun = self.has_begun(&call).await?;
-        let authorization = match Box::pin(self.authorize(&call, has_begun)).await {
+        let mut authorized = Box::pin(self.authorize(&call, has_begun)).await;
+        if awaits_evidence && authorized.is_ok() && !call.is_native() && call.uncertain_since.is_none() {
+            let message = "a node that has not started since the restore may know whether it was sent";
+            authorized = Err(Obstacle::Wait(POLL, CallProblem::new("AWAITING_NODES", message)));
+        }
+        let authorization = match authorized {
             Ok(authorization) => authorization,
             Err(Obstacle::Denied((state, problem))) => {
                 call.end(state, problem);
@@ -106,6 +118,16 @@ impl Service {
         let Some(call) = self.replace(&before, call).await?.filter(CallRecord::is_queued) else {
             return Ok(None);
         };
+        // A native action's effect is on the line, and is lost or kept together with the call.
+        if !call.is_native()
+            && let Err(error) = self.send_log.record_attempt(Evidence::of(&call)).await
+        {
+            tracing::error!(component = "actions", call_id = %call.id, %error, "A call cannot be recorded, so it is not sent");
+            self.revert_start(job, started.take()).await?;
+            let problem =
+                CallProblem::new("SEND_LOG_FAILED", "a node cannot write to its data folder; see its log");
+            return Ok(Some(Dispatch::Wait(SEND_LOG_RETRY, problem)));
+        }
         // An agent's stop does not write the row, so it is checked again, last of all.
         let may_send = has_begun || self.require_active_agent(&call).await.is_ok();
         Ok(may_send.then(|| Dispatch::Send(Box::new(authorization))))
@@ -215,7 +237,7 @@ impl Service {
         match standing {
             AgentStanding::Active => Ok(()),
             AgentStanding::Stopped => {
-                Err(Obstacle::Wait(STOP_POLL, CallProblem::new("AGENT_STOPPED", "its agent is stopped")))
+                Err(Obstacle::Wait(POLL, CallProblem::new("AGENT_STOPPED", "its agent is stopped")))
             }
             AgentStanding::Removed => {
                 Err(cancelled(CallProblem::new("CALLER_REMOVED", "its agent was removed")))

@@ -14,6 +14,7 @@ mod approval;
 mod carry;
 mod definition;
 mod dispatch;
+mod evidence;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group_commit;
@@ -22,10 +23,13 @@ mod open_calls;
 mod owners;
 mod part;
 mod reconciler;
+mod recovery;
 pub mod responses;
 mod routes;
+mod send_log;
 mod service;
 mod tables;
 mod transitions;
 
 pub use part::ActionsPart;
+pub use tables::lost_calls::REPLACED_CALLS;

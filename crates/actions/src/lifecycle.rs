@@ -47,6 +47,12 @@ pub(crate) struct CallRecord {
     pub(crate) in_flight: Option<InFlight>,
     /// The earliest time at which it may have taken effect.
     pub(crate) uncertain_since: Option<Timestamp>,
+    /// The time of the latest evidence from lost histories that it reflects.
+    #[serde(default)]
+    pub(crate) absorbed_until: Option<Timestamp>,
+    /// How it ended in a lost history.
+    #[serde(default)]
+    pub(crate) lost_state: Option<CallState>,
     /// The database's timeline, if a failover could lose the start of the next attempt. No event records that start.
     pub(crate) timeline: Option<String>,
     /// A cancellation that waits for the attempt in flight.
@@ -75,25 +81,31 @@ pub(crate) struct Outcome {
 }
 
 impl CallRecord {
-    /// A call that was not final before a restore may have been sent in the history that was lost.
-    pub(crate) fn note_restore(&mut self, restored_at: Timestamp) {
-        if self.updated_at < restored_at && (self.state.is_open() || self.state == CallState::Failed) {
-            self.uncertain_since.get_or_insert(self.updated_at);
-        }
-    }
-
     /// Starts an attempt, or ends the call. `has_begun` means that a native action can only be completed now.
     pub(crate) fn dispatch(&mut self, claim: u32, has_begun: bool, now: Timestamp) {
         self.abandon_attempt();
         if let Some(problem) = self.cancellation.clone().filter(|_| !has_begun) {
             self.end(CallState::Cancelled, problem);
+        } else if let Some(state @ (CallState::Failed | CallState::Cancelled)) = self.lost_state
+            && !has_begun
+        {
+            // Its caller was told so, and may have acted on that.
+            let message = format!("it ended as {} in the history that a restore lost", state.as_str());
+            self.end(state, CallProblem::new("ENDED_BEFORE_RESTORE", message));
         } else if self.may_send(now) {
             self.state = CallState::Running;
             self.in_flight = Some((claim, now));
             self.is_requeued = false;
             self.attempts += 1;
         } else {
-            let message = "it may have been sent before a crash, a timeout or a restore, and the receiver would not deduplicate it";
+            let message = match self.lost_state {
+                Some(CallState::Succeeded) => {
+                    "a call with this ID succeeded in the history that a restore lost, so it was not sent again"
+                }
+                _ => {
+                    "it may have been sent before a crash, a timeout or a restore, and the receiver would not deduplicate it"
+                }
+            };
             self.end(CallState::Unknown, CallProblem::new("OUTCOME_UNKNOWN", message));
         }
     }
@@ -160,6 +172,7 @@ impl CallRecord {
                 self.outcome_id = None;
                 self.is_requeued = true;
                 self.attempts_before = self.attempts;
+                self.lost_state.take_if(|state| *state != CallState::Succeeded);
             }
             CallState::Waiting | CallState::Running => {}
             _ => return Err("only a failed or unknown call can be retried"),
@@ -167,11 +180,19 @@ impl CallRecord {
         Ok(())
     }
 
-    pub(crate) fn resolve(&mut self, state: CallState, reason: String) -> Result<(), &'static str> {
+    pub(crate) fn resolve(
+        &mut self,
+        state: CallState,
+        reason: String,
+        now: Timestamp,
+    ) -> Result<(), &'static str> {
         if self.state != CallState::Unknown {
             return Err("only an unknown call can be resolved");
         }
         self.uncertain_since = None;
+        // The administrator has asked the receiver, which outweighs any evidence that arrives later.
+        self.absorbed_until = self.absorbed_until.max(Some(now));
+        self.lost_state = None;
         self.end(state, CallProblem::new(RESOLVED, reason));
         Ok(())
     }

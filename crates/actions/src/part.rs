@@ -2,6 +2,7 @@
 //!
 //! Every process can accept and dispatch calls. Gateways also serve the routes and run the reconciler.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -12,13 +13,15 @@ use bowline_deliveries::dispatch::Dispatcher;
 use bowline_deliveries::{DeliveryHandles, OwnersOf};
 use bowline_http::WaitingRequests;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, Dependencies, Part, PartError};
+use bowline_part::{Built, Dependencies, Part, PartError, PartTasks};
 use bowline_store::continuity::CarriedTable;
 use bowline_store::{EncodedColumn, Migration};
 
+use crate::evidence::Evidence;
 use crate::lifecycle::CallRecord;
 use crate::owners::ActionOwners;
 use crate::routes::{ActionRoutes, routes};
+use crate::send_log::SendLog;
 use crate::service::Service;
 use crate::tables::actions::{self, StoredAction};
 
@@ -29,7 +32,9 @@ const WAITING_MAX: usize = 1_024;
 
 /// The subsystem of named actions.
 #[derive(Debug)]
-pub struct ActionsPart;
+pub struct ActionsPart {
+    continuity_folder: PathBuf,
+}
 
 impl ActionsPart {
     /// The owners of calls' jobs.
@@ -37,6 +42,11 @@ impl ActionsPart {
         open: |store| Arc::new(ActionOwners(Arc::clone(store))),
         count: |inspector| Box::pin(actions::count(inspector)),
     };
+
+    /// Named actions that record what they send in a folder that no restore replaces.
+    pub fn new(continuity_folder: PathBuf) -> Self {
+        Self { continuity_folder }
+    }
 }
 
 #[async_trait]
@@ -67,6 +77,12 @@ impl Part for ActionsPart {
                 column: "details",
                 is_valid: |text| serde_json::from_str::<CallRecord>(text).is_ok(),
             },
+            EncodedColumn {
+                table: "lost_calls",
+                key: "call_id",
+                column: "details",
+                is_valid: |text| serde_json::from_str::<Evidence>(text).is_ok(),
+            },
         ]
     }
 
@@ -82,7 +98,7 @@ impl Part for ActionsPart {
         let ports = automation.ports();
         let deliveries = ports.resolve::<DeliveryHandles>(NAME)?.deliveries.clone();
         ports.require::<dyn EvmFinality>(NAME);
-        let service = Arc::new(Service::new(automation.clone()));
+        let service = Arc::new(Service::new(automation.clone(), SendLog::in_folder(&self.continuity_folder)));
         ports.provide::<dyn Dispatcher>(Arc::clone(&service) as _);
         ports.provide::<dyn Calls>(Arc::clone(&service) as _);
         automation.register_eraser(Arc::clone(&service) as _);
@@ -94,11 +110,14 @@ impl Part for ActionsPart {
             waiting: WaitingRequests::new(WAITING_MAX),
             stopping: stopping.clone(),
         };
+        let sender = Arc::clone(&service);
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(state)),
             carry_over: Some(Arc::clone(&service) as _),
             sealed_columns: vec![actions::sealed_secrets(deliveries.secrets_key())],
+            start_without_role: Box::new(move |tasks| spawn_send_log(sender, tasks)),
             start: Box::new(move |tasks| {
+                spawn_send_log(Arc::clone(&service), tasks);
                 let shutdown = tasks.followers.shutdown().clone();
                 tasks.followers.spawn(NAME, async move {
                     tokio::select! {
@@ -112,6 +131,15 @@ impl Part for ActionsPart {
             ..Built::default()
         })
     }
+}
+
+/// It outlives the workers, which are followers.
+fn spawn_send_log(service: Arc<Service>, tasks: &PartTasks) {
+    let shutdown = tasks.servants.shutdown().clone();
+    tasks.servants.spawn("actions send log", async move {
+        Box::pin(service.maintain_send_log(shutdown)).await;
+        Ok::<_, PartError>(())
+    });
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use uuid::Uuid;
 use crate::admission::Admission;
 use crate::lifecycle::{CallRecord, Outcome, Pending};
 use crate::responses::ActionSettings;
+use crate::send_log::SendLog;
 use crate::tables::calls::CallRow;
 use crate::tables::groups::WriteGroups;
 use crate::tables::{actions, calls, documents};
@@ -43,13 +44,14 @@ pub(crate) struct Service {
     pub(crate) engine: Engine,
     pub(crate) admission: Admission,
     pub(crate) groups: WriteGroups,
+    pub(crate) send_log: SendLog,
     /// The calls that this process ends.
     pub(crate) ended: broadcast::Sender<Uuid>,
     jobs: Arc<dyn JobStore>,
 }
 
 impl Service {
-    pub(crate) fn new(automation: Automation) -> Self {
+    pub(crate) fn new(automation: Automation, send_log: SendLog) -> Self {
         let engine = automation.journal().line().store.engine();
         let jobs = bowline_deliveries::tables::open(&engine);
         Self {
@@ -57,6 +59,7 @@ impl Service {
             engine,
             admission: Admission::default(),
             groups: WriteGroups::default(),
+            send_log,
             ended: broadcast::Sender::new(256),
             jobs,
         }
@@ -243,7 +246,7 @@ impl Calls for Service {
         let call = match calls::get(&self.engine, tenant_id, id).await {
             // An error would stop the projection of all approvals. After a repair, `retry` continues the call.
             Err(CallError::Damaged(_)) if self.state(tenant_id, id).await?.is_some() => return Ok(()),
-            found => found?,
+            found => found?.map(|(call, _)| call),
         };
         let Some(call) = call.filter(|call| call.state == CallState::AwaitingApproval) else { return Ok(()) };
         let denial = self.approved_path(&call, &self.request(&call).await?).await?.err();
@@ -283,7 +286,15 @@ impl ActionHandler for Service {
             ActionError::Rejected("only a trigger can use the action type `named`".to_owned())
         })?;
         let (caller, key) = (format!("trigger:{}", trigger.name), request.key.to_string());
-        let new = CallRequest { tenant_id: request.tenant_id, action, caller, key, arguments, provenance };
+        let new = CallRequest {
+            tenant_id: request.tenant_id,
+            action,
+            caller,
+            key,
+            arguments,
+            provenance,
+            pending_since: None,
+        };
         Ok(json!({ "call_id": Box::pin(self.admit(new)).await?.id }))
     }
 }

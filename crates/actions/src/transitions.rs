@@ -29,11 +29,9 @@ impl Service {
     /// Reads a call, with the doubt that a restore or a failover casts on it.
     pub(crate) async fn load(&self, tenant_id: TenantId, id: Uuid) -> Result<CallRecord, CallError> {
         let found = calls::get(&self.engine, tenant_id, id).await?;
-        let mut call = found
+        let (mut call, evidence) = found
             .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
-        if let Some(at) = self.engine.continuity().restored_at() {
-            call.note_restore(at);
-        }
+        call.absorb(&evidence, self.engine.continuity().unaccounted_until());
         if let Some(saved) = &call.timeline
             && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
         {
@@ -91,8 +89,10 @@ impl Service {
     }
 
     pub(crate) async fn save(&self, call: &mut CallRecord, job: JobChange) -> Result<bool, StoreError> {
-        // A slow clock must not make the change look older than a restore.
-        call.updated_at = self.engine.continuity().restored_at().map_or(self.now(), |at| at.max(self.now()));
+        // A slow clock must not make the change look older than the previous one, or than a restore.
+        let earliest =
+            self.engine.continuity().restored_at().map_or(call.updated_at, |at| at.max(call.updated_at));
+        call.updated_at = self.now().max(earliest);
         call.revision += 1;
         if call.is_native() || !matches!(call.state, CallState::Waiting | CallState::Failed) {
             call.timeline = None;

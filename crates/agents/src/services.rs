@@ -70,8 +70,7 @@ impl Services {
     ) -> Result<Self, OpenError> {
         let (clock, traces) = (Arc::clone(&line.clock), Traces::new(&config));
         let registry = open_registry(&config, &found.switches, &clock)?;
-        let router =
-            Router::new(registry.clone(), store.clone(), traces.clone(), Arc::clone(&clock), &config);
+        let router = Router::new(registry.clone(), store.clone(), traces.clone(), &line, &config);
         let tasks = Tasks::new(router.clone(), registry.clone(), clock);
         let notices = Notices::new(line.clone(), store.clone(), secret);
         let tools = Tools::new((router.clone(), registry.clone()), notices.clone(), &config, secret)

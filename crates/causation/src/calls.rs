@@ -33,6 +33,9 @@ pub struct CallRequest {
     pub arguments: Map<String, Value>,
     /// The result of [`crate::Automation::trace`].
     pub provenance: Provenance,
+    /// Since when the message or timer that causes it has been waiting, which the provenance may not show.
+    #[serde(default)]
+    pub pending_since: Option<Timestamp>,
 }
 
 /// The state of a call.

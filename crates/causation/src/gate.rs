@@ -1,7 +1,9 @@
 //! The gate that every effect passes: named calls, deliveries, agents' tools, contract calls and approvals.
 //!
 //! It decides from the line whether the effect's causes still stand. Sending and performing require its [`Permit`], so a new
-//! caller cannot forget a check. It reads only; whoever asks records the verdict.
+//! caller cannot forget a check. It only reads. `doubt` has its question about histories that a restore has lost.
+
+mod doubt;
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         #[cfg(feature = "anchor")]
         boxed(bowline_anchor::AnchorPart::new(config.anchor.clone())),
         #[cfg(feature = "triggers")]
-        boxed(bowline_actions::ActionsPart),
+        boxed(bowline_actions::ActionsPart::new(config.data.join(crate::continuity::FOLDER))),
         #[cfg(feature = "triggers")]
         boxed(bowline_inbound::InboundPart::new(config.triggers.secrets_key.clone())),
         #[cfg(feature = "triggers")]

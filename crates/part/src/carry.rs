@@ -15,6 +15,20 @@ pub trait CarryOver: std::fmt::Debug + Send + Sync {
     /// Applies one entry. It MUST be idempotent, MUST ignore an entry that is older than the database, and MUST grant nothing.
     async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError>;
 
+    /// Applies a page of entries.
+    async fn apply_page(&self, kind: &str, entries: &[Entry]) -> Result<(), StoreError> {
+        for entry in entries {
+            self.apply(kind, entry).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the database what only the part's own files in this node remember. It is called at every start, before the node
+    /// serves, and after a promotion.
+    async fn recover(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Ends all sessions and invitations, once per loss.
     async fn end_sessions(&self) -> Result<(), StoreError> {
         Ok(())

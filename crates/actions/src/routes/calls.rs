@@ -218,7 +218,7 @@ pub(super) async fn resolve(
     }
     let call = state
         .service
-        .update((tenant_id, id), |call| call.resolve(request.state, reason.clone()))
+        .update((tenant_id, id), |call| call.resolve(request.state, reason.clone(), state.service.now()))
         .await
         .map_err(api_error)?;
     state.audit(&member, tenant_id, "call.resolved", id.to_string()).await;
@@ -292,7 +292,15 @@ async fn call_request(
         .trace((tenant_id, EventId::new(id)), cause, via)
         .await
         .map_err(|error| rejected("caused_by", error))?;
-    Ok(CallRequest { tenant_id, action, caller, key: new.idempotency_key, arguments, provenance })
+    Ok(CallRequest {
+        tenant_id,
+        action,
+        caller,
+        key: new.idempotency_key,
+        arguments,
+        provenance,
+        pending_since: None,
+    })
 }
 
 /// The organization, if the member made the call or is an administrator.

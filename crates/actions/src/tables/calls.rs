@@ -18,6 +18,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::actions::action_id;
+use crate::evidence::Evidence;
 use crate::lifecycle::CallRecord;
 
 const COLUMNS: &str = "call_id, tenant_id, action_id, story_id, caller, created_at, revision, state, details";
@@ -57,18 +58,36 @@ pub(crate) enum Unsettled {
     Outdated,
 }
 
+/// A call, and the evidence about it from lost histories.
 pub(crate) async fn get(
     engine: &Engine,
     tenant_id: TenantId,
     id: Uuid,
-) -> Result<Option<CallRecord>, CallError> {
-    let Some(row) = select("call_id = $1").bind(id).read_one(engine).await? else { return Ok(None) };
+) -> Result<Option<(CallRecord, Vec<Evidence>)>, CallError> {
+    const SQL: &str = "SELECT c.tenant_id, c.details, l.details AS evidence
+        FROM action_calls c LEFT JOIN lost_calls l ON l.call_id = c.call_id WHERE c.call_id = $1";
+    let rows = sql(SQL).bind(id).read(engine).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
     if row.get::<TenantId>("tenant_id")? != tenant_id {
         return Ok(None);
     }
-    record_of(&row, id)
-        .map(Some)
-        .ok_or_else(|| CallError::Damaged(format!("the record of call {id} is damaged")))
+    let call = record_of(row, id)
+        .ok_or_else(|| CallError::Damaged(format!("the record of call {id} is damaged")))?;
+    let mut evidence = Vec::new();
+    for row in &rows {
+        if row.get::<Option<String>>("evidence")?.is_some() {
+            evidence.push(row.json("evidence").map_err(|_| StoreError::damaged_row("lost_calls", id))?);
+        }
+    }
+    Ok(Some((call, evidence)))
+}
+
+/// Those of these calls that exist and can be read.
+pub(crate) async fn of_ids(engine: &Engine, ids: &[Uuid]) -> Result<Vec<CallRecord>, StoreError> {
+    let select =
+        by_engine(|dialect| format!("SELECT {COLUMNS} FROM action_calls WHERE call_id = {}", dialect.any(1)));
+    let rows = read(engine, select.bind_each(ids.iter().copied())).await?;
+    Ok(rows.into_iter().filter_map(|row| row.record).collect())
 }
 
 /// The state of a call, from its column.

@@ -7,7 +7,9 @@ pub(crate) mod actions;
 pub(crate) mod calls;
 pub(crate) mod documents;
 pub(crate) mod groups;
+pub(crate) mod lost_calls;
 
 use bowline_store::{Migration, migrations};
 
-pub(crate) const MIGRATIONS: &[Migration] = migrations![89 "0089_named_actions_min_75"];
+pub(crate) const MIGRATIONS: &[Migration] =
+    migrations![89 "0089_named_actions_min_75", 93 "0093_lost_calls_min_75"];

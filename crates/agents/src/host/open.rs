@@ -89,9 +89,10 @@ impl Host {
         let Some(agent) = self.agents().get(timer.agent) else { return };
         let left = timer.due_at.micros().saturating_sub(self.clock().now().micros());
         let at = Instant::now() + Duration::from_micros(left.clamp(0, TIMER_MICROS_MAX).unsigned_abs());
-        if agent.adjust(|schedule| {
-            schedule.set_timer(timer.id, PendingTimer::new(at, timer.slot).in_story(timer.story))
-        }) {
+        let pending = PendingTimer::new(at, timer.slot)
+            .in_story(timer.story)
+            .overdue_since((left < 0).then_some(timer.due_at));
+        if agent.adjust(|schedule| schedule.set_timer(timer.id, pending)) {
             self.node().alarms.set(at, Alarm::Timer(timer.id), &agent);
         }
     }

@@ -33,15 +33,21 @@ pub(super) struct PendingTimer {
     /// A start in this process set it because the slot was empty.
     is_initial: bool,
     story: Option<(EventId, Hash)>,
+    /// When it was due, if that was before this process loaded it.
+    overdue_since: Option<Timestamp>,
 }
 
 impl PendingTimer {
     pub(super) fn new(at: Instant, slot: Option<u16>) -> Self {
-        Self { at, slot, is_initial: false, story: None }
+        Self { at, slot, is_initial: false, story: None, overdue_since: None }
     }
 
     pub(super) fn in_story(self, story: Option<(EventId, Hash)>) -> Self {
         Self { story, ..self }
+    }
+
+    pub(super) fn overdue_since(self, overdue_since: Option<Timestamp>) -> Self {
+        Self { overdue_since, ..self }
     }
 }
 
@@ -65,8 +71,12 @@ impl Agent {
             message.conversation_id =
                 Uuid::from_bytes(bytes).to_string().parse().unwrap_or(message.conversation_id);
         }
-        let story = self.schedule().timers().get(&id).and_then(|timer| timer.story);
-        if let Some((event_id, hash)) = story {
+        let timer = self.schedule().timers().get(&id).copied();
+        // A restored timer may have rung in the lost history, at any time since it was due.
+        if let Some(due_at) = timer.and_then(|timer| timer.overdue_since) {
+            message.created_at = due_at;
+        }
+        if let Some((event_id, hash)) = timer.and_then(|timer| timer.story) {
             let first =
                 EventRef { tenant_id: self.tenant_id(), store_id: names::JOURNAL_STORE, event_id, hash };
             message.conversation_id = first.conversation_id().parse().unwrap_or(message.conversation_id);
@@ -174,7 +184,7 @@ impl Worker {
             changes.push(self.set_timer(
                 agent,
                 id,
-                PendingTimer { at, slot, is_initial: pending.is_none(), story: None },
+                PendingTimer { at, slot, is_initial: pending.is_none(), story: None, overdue_since: None },
                 delay_ms,
             ));
         }

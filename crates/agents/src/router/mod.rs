@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_runtime::{Clock, RateLimit, Shutdown};
+use bowline_store::Engine;
 use bowline_types::{TenantId, Timestamp};
 use tokio::time::MissedTickBehavior;
 
@@ -78,6 +79,8 @@ struct Inner {
     store: Store,
     traces: Traces,
     clock: Arc<dyn Clock>,
+    /// Knows the time of the latest restore.
+    engine: Engine,
     chain_max: u32,
     addressing: Addressing,
     conversations: Conversations,
@@ -89,20 +92,34 @@ struct Inner {
     cut_lines: RateLimit,
 }
 
+impl Inner {
+    /// What follows from a message that a restore brought back keeps that message's time, since it may have happened in the
+    /// lost history too. A named call at the end of such a chain is then recognized as a possible repetition.
+    fn creation_time(&self, origin: &Origin) -> Timestamp {
+        if let Some(cause) = &origin.cause
+            && self.engine.continuity().unaccounted_until().is_some_and(|until| cause.created_at < until)
+        {
+            return cause.created_at;
+        }
+        self.clock.now()
+    }
+}
+
 impl Router {
     /// A router for the agents of a registry.
     pub(crate) fn new(
         registry: Registry,
         store: Store,
         traces: Traces,
-        clock: Arc<dyn Clock>,
+        line: &bowline_line::Handle,
         config: &Config,
     ) -> Self {
         Self(Arc::new(Inner {
             network: ThisNode(registry),
             store,
             traces,
-            clock,
+            clock: Arc::clone(&line.clock),
+            engine: line.store.engine(),
             chain_max: config.chain_max,
             addressing: Addressing::new(),
             conversations: Conversations::new(Duration::from_secs(config.conversation_secs)),
@@ -218,7 +235,7 @@ impl Router {
         rules::check_conversation(origin, &draft)?;
         let depth = rules::depth(origin.cause.as_deref(), inner.chain_max).ok_or_else(|| self.cut(origin))?;
         let receivers = inner.addressing.receivers(&inner.network, origin, &draft)?;
-        let message = compose(origin, draft, depth, inner.clock.now());
+        let message = compose(origin, draft, depth, inner.creation_time(origin));
         let routed = reservation::reserve(&inner.network, receivers, message, missed)?;
         // A broadcast that is rejected as a whole leaves a single dead letter.
         self.admit(origin, &routed).inspect_err(|_| missed.clear())?;

@@ -70,7 +70,15 @@ impl ActionTools {
         let (tenant_id, caller) = (self.tenant_id, self.caller.clone());
         let provenance =
             Provenance { caused_by: CausedBy { event: None, via: Some(self.via.clone()) }, origin: None };
-        let request = CallRequest { tenant_id, action: action.name, caller, key, arguments, provenance };
+        let request = CallRequest {
+            tenant_id,
+            action: action.name,
+            caller,
+            key,
+            arguments,
+            provenance,
+            pending_since: None,
+        };
         let call: Call = self.query(CallsRequest::Call(Box::new(request))).await?;
         if matches!(call.state, CallState::Waiting | CallState::Running)
             && let Some(_permit) = self.access.waiting.admit(tenant_id)

@@ -10,7 +10,7 @@ use bowline_causation::{
     ActionError, ActionKind, ActionRequest, CausedBy, EventRef, Initiator, TIMER_INITIATOR,
 };
 use bowline_cluster::{CallError, LogLocation, Service};
-use bowline_types::{EventId, TenantId, parse_foreign};
+use bowline_types::{EventId, TenantId, Timestamp, parse_foreign};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,8 @@ pub(super) enum LogRequest {
         cause: Option<EventRef>,
         follows_timer: bool,
         via: Initiator,
+        #[serde(default)]
+        pending_since: Option<Timestamp>,
     },
     Perform(ActionKind, ActionRequest),
     #[serde(rename = "require_unretracted")]
@@ -78,7 +80,7 @@ impl Tools {
         match request {
             LogRequest::HasSigned(tenant_id, key) => Ok(journal.has_signed(tenant_id, key).await?.into()),
             LogRequest::Supports(kind) => Ok(automation.supports(kind).into()),
-            LogRequest::Trace { tenant_id, key, mut cause, follows_timer, mut via } => {
+            LogRequest::Trace { tenant_id, key, mut cause, follows_timer, mut via, pending_since } => {
                 if let Some(first) = cause.filter(|_| follows_timer) {
                     // With separate logs, a periodic agent can run on a member that does not have its story.
                     match journal.get(tenant_id, first.event_id).await? {
@@ -88,6 +90,11 @@ impl Tools {
                 }
                 let cause = cause.map(|cause| (cause.stream(), cause.event_id));
                 let (provenance, _) = automation.trace((tenant_id, key), cause, via).await?;
+                if let Some(pending_since) = pending_since
+                    && provenance.caused_by.event.is_none()
+                {
+                    Box::pin(automation.inherit_doubt(tenant_id, key, pending_since)).await?;
+                }
                 Ok(json!(provenance))
             }
             LogRequest::Calls(request) => Ok(json!(request.execute(automation).await)),

@@ -172,8 +172,15 @@ impl Tools {
             other => other.into(),
         })?;
         let (action, caller, key) = (action.to_owned(), caller.to_owned(), asked.id.clone());
-        let request =
-            CallRequest { tenant_id: asked.agent.tenant_id(), action, caller, key, arguments, provenance };
+        let request = CallRequest {
+            tenant_id: asked.agent.tenant_id(),
+            action,
+            caller,
+            key,
+            arguments,
+            provenance,
+            pending_since: Some(asked.cause.created_at),
+        };
         self.query_calls(CallsRequest::Call(Box::new(request))).await
     }
 }

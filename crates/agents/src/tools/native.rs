@@ -124,7 +124,8 @@ impl Tools {
             id: call.agent.id().uuid(),
             name: call.agent.name().to_string(),
         };
-        let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via };
+        let pending_since = Some(call.cause.created_at);
+        let trace = LogRequest::Trace { tenant_id, key, cause, follows_timer, via, pending_since };
         let traced = self.query_log(trace).await;
         if let Err(ActionError::Rejected(problem) | ActionError::Loop(problem)) = &traced
             && !Reason::StoryCancelled.starts(problem)

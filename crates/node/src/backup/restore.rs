@@ -233,7 +233,8 @@ impl RestoreJob<'_> {
             false => KeyEnds::NoStore,
         };
         let replaced = if live.exists() { Some(SqliteInspector::open(&live, schema()).await) } else { None };
-        let (entries, carry_over_problem) = Box::pin(read_replaced_store(replaced)).await?;
+        let (entries, carry_over_problem) =
+            Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
         inbox::fill_sqlite(new.0.clone(), &entries).await?;
         let swapped = self.swap(&live, &new.0).await;
         if !new.0.exists() {
@@ -361,7 +362,8 @@ impl RestoreJob<'_> {
         } else {
             Some(PostgresInspector::connect(&target.url, schema()).await)
         };
-        let (entries, carry_over_problem) = Box::pin(read_replaced_store(replaced)).await?;
+        let (entries, carry_over_problem) =
+            Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
         inbox::fill_postgres(&mut restore, &entries).await?;
         // The database tells whether the restore took place, even if its answer is lost.
         staged.iter_mut().for_each(Staged::keep);

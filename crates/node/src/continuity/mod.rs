@@ -32,6 +32,12 @@ const MEMORY: &str = "memory";
 const RESTORED: &str = "restored";
 /// The kind of the inbox entries that name a source. The value is the ID of an epoch that the source knew, if any.
 const SOURCE: &str = "source";
+/// The key of the source that is the store which a restore replaced.
+const REPLACED_STORE: &str = "replaced_store";
+/// The version of that source if the restore has copied its calls. Earlier releases, and builds without named actions, write 1.
+const WITH_CALLS: i64 = 2;
+/// The key of the source that is a node's own folder.
+const OWN_FOLDER: &str = "continuity";
 
 /// A node's ledger and its database.
 #[derive(Debug)]
@@ -117,7 +123,7 @@ impl Continuity {
         {
             known = Some(first.id);
         }
-        inbox::merge(engine, SOURCE, Vec::from_iter(known.map(|id| Entry::new("continuity", 1, id)))).await
+        inbox::merge(engine, SOURCE, Vec::from_iter(known.map(|id| Entry::new(OWN_FOLDER, 1, id)))).await
     }
 }
 
@@ -126,13 +132,18 @@ async fn apply_inbox(engine: &Engine, carrier: &dyn CarryOver) -> Result<(), Sto
     for CarriedTable { kind, .. } in carrier.tables() {
         let mut after = String::new();
         while let Some(page) = inbox::page(engine, kind, &mut after).await? {
-            for entry in &page {
-                carrier.apply(kind, entry).await?;
-            }
+            carrier.apply_page(kind, &page).await?;
         }
         if !after.is_empty() {
             inbox::clear(engine, kind).await?;
         }
+    }
+    Ok(())
+}
+
+async fn recover(carriers: &[Arc<dyn CarryOver>]) -> Result<(), StoreError> {
+    for carrier in carriers {
+        carrier.recover().await?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use bowline_causation::restores::{RestoreRecord, Survivor, VERSION};
 use bowline_causation::{Journal, names};
 use bowline_line::{Handle, OwnKeyError, OwnOutcome};
 use bowline_part::CarryOver;
-use bowline_store::continuity::epochs::{self, Stage, Status};
+use bowline_store::continuity::epochs::{self, Cause, Stage, Status};
 use bowline_store::continuity::{self, Entry, Epoch, FENCE, Mark, inbox, marks};
 use bowline_store::{HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead};
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
@@ -18,7 +18,7 @@ use bowline_ves::Draft;
 use uuid::Uuid;
 
 use super::keys::KeyCarrier;
-use super::{SOURCE, apply_inbox};
+use super::{OWN_FOLDER, REPLACED_STORE, SOURCE, WITH_CALLS, apply_inbox};
 
 /// The streams of one record, which then has at most about 100 KiB.
 const RECORD_STREAMS_MAX: usize = 500;
@@ -33,9 +33,7 @@ pub(super) async fn complete(line: &Handle, carriers: &[Arc<dyn CarryOver>]) -> 
         seal(line, &status.epochs, &mut epoch).await?;
         status.epochs.push(epoch);
     }
-    if let Some(loss) = status.last_loss() {
-        engine.continuity().set_restored_at(loss.at);
-    }
+    engine.continuity().note_losses(&status);
     let mut open = status.epochs.pop_if(|epoch| epoch.stage == Stage::Recording);
     apply_inbox(&engine, &KeyCarrier(Arc::clone(&line.store))).await?;
     if let Some(epoch) = &mut open {
@@ -84,17 +82,30 @@ async fn seal(line: &Handle, earlier: &[Epoch], epoch: &mut Epoch) -> Result<(),
     }
     known.retain(|other| other.id != epoch.id);
     let predecessor = known.iter().max_by_key(|other| other.at).map(|other| (other.id, other.at));
+    // A loss that an earlier one has abandoned is already reflected in that one.
+    let is_reflected =
+        |id: &Uuid| is_present(id) || earlier.iter().any(|present| present.abandoned.contains_key(id));
+    let abandons_unaccounted_loss = known
+        .iter()
+        .any(|other| other.cause.is_loss() && !other.is_accounted_for && !is_reflected(&other.id));
     epoch.abandoned = known
         .into_iter()
         .flat_map(|other| other.abandoned.into_iter().chain([(other.id, other.at)]))
         .collect();
     epoch.abandoned.retain(|id, _| !is_present(id));
+    let mut has_calls = false;
     for source in inbox::page(&engine, SOURCE, &mut String::new()).await?.unwrap_or_default() {
         // A store or a ledger with another history knows nothing about this one's losses.
         if earlier.is_empty() || source.parse::<Option<Uuid>>()?.as_ref().is_none_or(is_present) {
+            has_calls |= source.key == REPLACED_STORE && source.version >= WITH_CALLS;
             epoch.sources.push(source.key);
         }
     }
+    epoch.is_accounted_for = epoch.cause == Cause::Restore
+        && has_calls
+        && !abandons_unaccounted_loss
+        && epoch.sources.iter().any(|source| source == OWN_FOLDER)
+        && replaced_store_is_latest(line.store.as_ref()).await?;
     let (mut newest, mut after) = (epochs::newest_receipt(&engine).await?.micros(), String::new());
     while let Some(page) = inbox::page(&engine, marks::KIND, &mut after).await? {
         newest = page.iter().map(|mark| mark.version).fold(newest, i64::max);
@@ -104,6 +115,21 @@ async fn seal(line: &Handle, earlier: &[Epoch], epoch: &mut Epoch) -> Result<(),
     epoch.predecessor = predecessor.map(|(id, _)| id);
     (epoch.stage, epoch.server) = (Stage::Recording, continuity::server(&engine).await?.identity);
     epochs::update(&engine, Stage::Pending, epoch).await
+}
+
+/// Whether the replaced store reaches both the backup and everything that this node has acknowledged. A stale copy proves nothing.
+async fn replaced_store_is_latest(store: &dyn LineStore) -> Result<bool, StoreError> {
+    let mut streams = KnownStreams::default();
+    while let Some(stream) = streams.peek(store).await? {
+        let (head, mark) = streams.take(stream);
+        // The inbox keeps each stream's later mark, and only a node's marks have a hash.
+        let is_behind_node = mark.is_some_and(|mark| mark.receipt_hash.is_some());
+        let is_behind_backup = head.map_or(0, |head| head.head) > mark.map_or(0, |mark| mark.number);
+        if is_behind_node || is_behind_backup {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the number of streams that are known to have lost events.

@@ -1,17 +1,29 @@
-//! What a restore takes from the store that it replaces: its heads, its restrictions, its epochs and its checkpoint log.
+//! What a restore takes from the store that it replaces: its heads, its restrictions, its epochs, its checkpoint log and
+//! the states of its calls.
 //!
 //! That store is often damaged, so whatever can be read is kept, and the rest is reported.
 
 use std::sync::Arc;
 
-use bowline_store::continuity::{Entry, Epoch, Ledger, epochs, marks};
+use bowline_store::continuity::{CarriedTable, Entry, Epoch, Ledger, epochs, marks};
 use bowline_store::{Diagnostics, StoreError};
+use bowline_types::Timestamp;
 
-use super::{RESTORED, SOURCE, tables};
+use super::{REPLACED_STORE, RESTORED, SOURCE, WITH_CALLS, tables};
+
+/// The calls themselves, followed by the evidence of earlier losses.
+#[cfg(feature = "triggers")]
+const CALLS: &[CarriedTable] = bowline_actions::REPLACED_CALLS;
+#[cfg(not(feature = "triggers"))]
+const CALLS: &[CarriedTable] = &[];
+
+/// A day, which covers the duration of a backup and any difference between clocks.
+const CLOCK_MARGIN_MICROS: i64 = 86_400_000_000;
 
 /// Returns the entries for the restored store's inbox, and why the replaced store could not be read completely.
 pub(crate) async fn read_replaced_store(
     replaced: Option<Result<Arc<dyn Diagnostics>, StoreError>>,
+    backup_at: Timestamp,
 ) -> Result<(Ledger, Option<String>), StoreError> {
     let ledger = Ledger::temporary()?;
     ledger.merge(RESTORED, vec![Entry::new(RESTORED, 1, ())]).await?;
@@ -20,12 +32,19 @@ pub(crate) async fn read_replaced_store(
         Some(Err(error)) => Err(error),
         None => Ok(()),
     };
+    // The backup has the calls that last changed before it began.
+    if let Some(calls) = CALLS.first() {
+        ledger.remove_older(calls.kind, backup_at.micros() - CLOCK_MARGIN_MICROS).await?;
+    }
     Ok((ledger, copied.err().map(|error| error.to_string())))
 }
 
 async fn copy(store: &dyn Diagnostics, ledger: &Ledger) -> Result<(), StoreError> {
     let (applied, mut result) = (store.applied_migrations().await?, Ok(()));
-    for table in tables().chain([marks::HEADS, epochs::HISTORY, bowline_checkpoints::REPLACED_ENTRIES]) {
+    for table in tables()
+        .chain([marks::HEADS, epochs::HISTORY, bowline_checkpoints::REPLACED_ENTRIES])
+        .chain(CALLS.iter().copied())
+    {
         if applied.contains(&table.since) {
             result = result.and(ledger.copy(store, table).await);
         }
@@ -35,5 +54,6 @@ async fn copy(store: &dyn Diagnostics, ledger: &Ledger) -> Result<(), StoreError
     }
     let history = ledger.page(epochs::HISTORY.kind, &mut String::new()).await?.unwrap_or_default();
     let first = history.first().map(Entry::parse::<Epoch>).transpose()?;
-    ledger.merge(SOURCE, vec![Entry::new("replaced_store", 1, first.map(|epoch| epoch.id))]).await
+    let version = if CALLS.is_empty() { 1 } else { WITH_CALLS };
+    ledger.merge(SOURCE, vec![Entry::new(REPLACED_STORE, version, first.map(|epoch| epoch.id))]).await
 }

@@ -17,7 +17,7 @@ use bowline_store::continuity::{self, Entry, Epoch, FENCE, Gate, Ledger, Mark, S
 use bowline_store::{LineStore, StoreError};
 
 use super::keys::KeyCarrier;
-use super::{Continuity, ContinuityWatch, MEMORY, Memory, RESTORED, apply_inbox, record};
+use super::{Continuity, ContinuityWatch, MEMORY, Memory, RESTORED, apply_inbox, record, recover};
 use crate::{DataError, Error};
 
 const LOADING_POLL: Duration = Duration::from_secs(1);
@@ -178,8 +178,12 @@ impl Starting {
                 completed => status = completed?,
             }
         }
-        if let Some(loss) = status.last_loss() {
-            gate.set_restored_at(loss.at);
+        gate.note_losses(&status);
+        if !is_halted && !is_standby {
+            match Box::pin(recover(&carriers)).await {
+                Err(StoreError::Rewound) => is_halted = true,
+                recovered => recovered?,
+            }
         }
         if is_halted {
             gate.close();

@@ -15,7 +15,7 @@ use bowline_store::continuity::{self, FENCE, Gate, Ledger, Mark, Server, inbox, 
 use bowline_store::{LineStore, StoreError};
 use tokio::time::{sleep, timeout};
 
-use super::{Continuity, counters, record, tables};
+use super::{Continuity, counters, record, recover, tables};
 use crate::metrics::REWIND_HALTED;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -230,6 +230,7 @@ impl ContinuityWatch {
         }
         self.continuity.publish_restrictions(&engine, &status, false).await?;
         let status = Box::pin(record::complete(&self.line, &self.carriers)).await?;
+        Box::pin(recover(&self.carriers)).await?;
         self.continuity.adopt(&status).await
     }
 }

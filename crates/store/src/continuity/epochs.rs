@@ -53,6 +53,9 @@ pub struct Epoch {
     pub rewound_streams: u64,
     /// Who accepted the loss.
     pub accepted_by: Option<String>,
+    /// Whether every call of the lost history is known, because a restore has read the whole store that it replaced.
+    #[serde(default)]
+    pub is_accounted_for: bool,
 }
 
 /// Why an epoch began.
@@ -129,6 +132,11 @@ impl Status {
         self.epochs.iter().rfind(|epoch| epoch.cause.is_loss())
     }
 
+    /// The latest loss whose calls are not all known.
+    pub fn last_unaccounted_loss(&self) -> Option<&Epoch> {
+        self.epochs.iter().rfind(|epoch| epoch.cause.is_loss() && !epoch.is_accounted_for)
+    }
+
     /// Whether all nodes must wait.
     pub fn is_halted(&self) -> bool {
         self.epochs.last().is_some_and(|epoch| epoch.stage == Stage::Halted)
@@ -148,6 +156,7 @@ impl Status {
             sources: Vec::new(),
             rewound_streams: 0,
             accepted_by: None,
+            is_accounted_for: false,
         }
     }
 

@@ -12,6 +12,7 @@ use bowline_types::{StreamId, Timestamp};
 use sqlx::{PgConnection, Row as _};
 use tokio::sync::watch;
 
+use super::epochs::Status;
 use super::{FENCE, Mark, marks};
 use crate::events::sequencing::Sequenced;
 use crate::{AppendReport, StoreError};
@@ -43,6 +44,7 @@ struct Memory {
     /// The [`FENCE`] at startup; `None` until the gate is armed.
     fence: Option<u64>,
     restored_at: Option<Timestamp>,
+    unaccounted_until: Option<Timestamp>,
     /// Two generations of a cache. The older one is dropped when the newer one is full.
     recent: [HashMap<StreamId, Mark>; 2],
     latest: VecDeque<Mark>,
@@ -69,6 +71,14 @@ impl Gate {
     /// Sets the time of the latest restore, which is the minimum for new receipts.
     pub fn set_restored_at(&self, at: Timestamp) {
         self.memory().restored_at = Some(at);
+    }
+
+    /// Takes the times of the latest restore and of the latest unaccounted one from a database's epochs.
+    pub fn note_losses(&self, status: &Status) {
+        if let Some(loss) = status.last_loss() {
+            self.set_restored_at(loss.at);
+        }
+        self.memory().unaccounted_until = status.last_unaccounted_loss().map(|loss| loss.at);
     }
 
     /// Makes every call fail with [`StoreError::Rewound`].
@@ -143,6 +153,11 @@ impl Gate {
     /// The time of the latest restore or accepted rewind.
     pub fn restored_at(&self) -> Option<Timestamp> {
         self.memory().restored_at
+    }
+
+    /// The time of the latest loss whose calls are not all known. Work that was pending before it may have been done.
+    pub fn unaccounted_until(&self) -> Option<Timestamp> {
+        self.memory().unaccounted_until
     }
 
     /// See [`Self::set_problem`].

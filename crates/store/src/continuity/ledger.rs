@@ -53,6 +53,12 @@ impl Ledger {
         removed.await
     }
 
+    /// Deletes the entries with a lower version.
+    pub async fn remove_older(&self, kind: &'static str, version: i64) -> Result<(), StoreError> {
+        const SQL: &str = "DELETE FROM continuity_entries WHERE kind = ?1 AND version < ?2";
+        self.run(move |connection| Ok(connection.execute(SQL, (kind, version)).map(drop)?)).await
+    }
+
     /// Merges a table's rows, and replaces its unversioned entries. A damaged row is reported after the others are copied.
     pub async fn copy(&self, store: &dyn Diagnostics, table: CarriedTable) -> Result<(), StoreError> {
         let mut copy =

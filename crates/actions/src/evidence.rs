@@ -1,0 +1,189 @@
+//! Evidence that a call was dispatched in a history that the database has lost, and what follows from it. It has no I/O.
+//!
+//! Evidence names a call and its state, never its arguments or its result. So it can stop a call, but cannot complete one: a
+//! repeated key may come with other arguments.
+
+use bowline_causation::calls::CallState;
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::lifecycle::CallRecord;
+
+/// One revision of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Evidence {
+    pub(crate) call_id: Uuid,
+    /// A call that is accepted again after a loss has the same ID and a later time.
+    pub(crate) created_at: Timestamp,
+    pub(crate) revision: i64,
+    pub(crate) changed_at: Timestamp,
+    pub(crate) state: CallState,
+    /// The earliest time at which it may have taken effect; `None` if it has not.
+    pub(crate) sent_since: Option<Timestamp>,
+}
+
+impl Evidence {
+    pub(crate) fn of(call: &CallRecord) -> Self {
+        let attempt = call.in_flight.map(|(_, started_at)| started_at);
+        let sent_since = match call.state {
+            // A success does not keep the time of its first attempt.
+            CallState::Succeeded => Some(call.created_at),
+            CallState::Running | CallState::Unknown => {
+                call.uncertain_since.or(attempt).or(Some(call.created_at))
+            }
+            _ => call.uncertain_since,
+        };
+        Self {
+            call_id: call.id,
+            created_at: call.created_at,
+            revision: call.revision,
+            changed_at: call.updated_at,
+            state: call.state,
+            sent_since,
+        }
+    }
+
+    /// The same for every copy of this revision.
+    pub(crate) fn id(&self) -> Uuid {
+        let name = format!("{}/{}/{}", self.created_at.micros(), self.revision, self.changed_at.micros());
+        Uuid::new_v5(&self.call_id, name.as_bytes())
+    }
+
+    /// Whether a row has this revision or a later one, so that nothing is lost.
+    pub(crate) fn is_known_to(&self, call: &CallRecord) -> bool {
+        call.created_at == self.created_at
+            && call.revision >= self.revision
+            && call.updated_at >= self.changed_at
+    }
+
+    /// Whether a later revision of the same call shows what became of this one.
+    fn is_superseded_by(&self, other: &Self) -> bool {
+        other.created_at == self.created_at
+            && other.revision > self.revision
+            && other.changed_at >= self.changed_at
+            && self.state != CallState::Succeeded
+    }
+}
+
+impl CallRecord {
+    /// Applies what lost histories may have done to a call that can still be sent.
+    ///
+    /// `unaccounted_until` is the time of the latest loss whose calls are not all known. Evidence that the call has already
+    /// absorbed is ignored, so it does not undo a later resolution or retry.
+    pub(crate) fn absorb(&mut self, evidence: &[Evidence], unaccounted_until: Option<Timestamp>) {
+        if matches!(self.state, CallState::Succeeded | CallState::Rejected | CallState::Cancelled) {
+            return;
+        }
+        let is_unaccounted = |at: Timestamp| unaccounted_until.is_some_and(|until| at < until);
+        if self.state != CallState::Unknown && is_unaccounted(self.updated_at) {
+            self.doubt(self.updated_at);
+        }
+        let absorbed_until = self.absorbed_until;
+        for latest in evidence.iter().filter(|one| !evidence.iter().any(|other| one.is_superseded_by(other)))
+        {
+            if absorbed_until.is_some_and(|until| latest.changed_at <= until) {
+                continue;
+            }
+            self.absorbed_until = self.absorbed_until.max(Some(latest.changed_at));
+            // A node whose evidence is missing may have made a later attempt.
+            let may_have_continued =
+                latest.state != CallState::Cancelled && is_unaccounted(latest.changed_at);
+            if latest.sent_since.is_some() || may_have_continued {
+                let attempts = evidence.iter().filter_map(|one| one.sent_since);
+                self.doubt(attempts.min().unwrap_or(latest.created_at));
+            }
+            // A rejection is not repeated, because the restored request is open and a person decides again.
+            if matches!(latest.state, CallState::Succeeded | CallState::Failed | CallState::Cancelled)
+                && self.lost_state != Some(CallState::Succeeded)
+            {
+                self.lost_state = Some(latest.state);
+            }
+        }
+    }
+
+    /// Notes that the call may have taken effect since then.
+    pub(crate) fn doubt(&mut self, since: Timestamp) {
+        self.uncertain_since = Some(self.uncertain_since.map_or(since, |known| known.min(since)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const WINDOW_SECS: u32 = 100;
+
+    fn at(secs: i64) -> Timestamp {
+        Timestamp::from_micros(secs * 1_000_000)
+    }
+
+    fn waiting(created_secs: i64, window_secs: u32) -> CallRecord {
+        let id = Uuid::nil();
+        let call = json!({
+            "id": id, "tenant_id": id, "action": "", "action_type": "rest", "version_id": id, "caller": "", "story_id": id,
+            "sequence_number": 1, "requires_approval": false, "idempotency_window_secs": window_secs,
+            "created_at": at(created_secs), "updated_at": at(created_secs), "revision": 1, "state": "waiting", "attempts": 0,
+            "is_requeued": false,
+        });
+        serde_json::from_str(&call.to_string()).unwrap()
+    }
+
+    /// A revision of the call that was created at second 0.
+    fn lost(revision: i64, state: CallState) -> Evidence {
+        Evidence::of(&CallRecord { revision, state, updated_at: at(revision), ..waiting(0, 0) })
+    }
+
+    fn dispatched(mut call: CallRecord, evidence: &[Evidence], unaccounted_secs: Option<i64>) -> CallRecord {
+        call.absorb(evidence, unaccounted_secs.map(at));
+        call.dispatch(1, false, at(50));
+        call
+    }
+
+    #[test]
+    fn a_call_is_sent_only_if_the_lost_history_did_not_send_it() {
+        use CallState::{Cancelled, Failed, Running, Succeeded, Unknown, Waiting};
+        let sent = lost(2, Running);
+        let cases: [(&[Evidence], _, _); 9] = [
+            (&[], None, Running),
+            (&[], Some(10), Unknown),
+            (&[sent], None, Unknown),
+            (&[sent, lost(3, Succeeded)], None, Unknown),
+            (&[sent, lost(3, Waiting)], None, Running),
+            (&[sent, lost(3, Failed)], None, Failed),
+            (&[sent, lost(3, Failed)], Some(10), Unknown),
+            (&[sent, lost(3, Failed), lost(5, Running)], None, Unknown),
+            (&[lost(2, Cancelled)], None, Cancelled),
+        ];
+        for (evidence, unaccounted_secs, expected) in cases {
+            let reversed: Vec<_> = evidence.iter().rev().copied().collect();
+            for order in [evidence, &reversed] {
+                let restored = dispatched(waiting(0, 0), order, unaccounted_secs);
+                assert_eq!(restored.state, expected, "restored, with {order:?}");
+                if !order.is_empty() {
+                    let repeated = dispatched(waiting(20, 0), order, unaccounted_secs);
+                    assert_eq!(repeated.state, expected, "repeated, with {order:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_window_counts_from_the_earliest_send() {
+        let evidence = [lost(3, CallState::Succeeded)];
+        assert_eq!(dispatched(waiting(40, WINDOW_SECS), &evidence, None).state, CallState::Running);
+        assert_eq!(dispatched(waiting(40, WINDOW_SECS / 4), &evidence, None).state, CallState::Unknown);
+    }
+
+    #[test]
+    fn a_resolution_outweighs_earlier_evidence() {
+        let evidence = [lost(2, CallState::Running)];
+        let mut call = dispatched(waiting(20, 0), &evidence, Some(10));
+        call.resolve(CallState::Failed, String::new(), at(51)).unwrap();
+        call.retry(at(52)).unwrap();
+        let late = [evidence[0], lost(4, CallState::Running)];
+        assert_eq!(dispatched(call, &late, Some(10)).state, CallState::Running);
+    }
+}

@@ -1,0 +1,117 @@
+//! Gives the database this node's evidence of calls that it has lost, and waits for that of the other nodes.
+//!
+//! Each node knows only what it sent itself. So on PostgreSQL, data folders register, and after a loss no call is sent until all
+//! have reported or a deadline has passed.
+
+use std::time::Duration;
+
+use bowline_runtime::Shutdown;
+use bowline_store::{Engine, StoreError};
+
+use crate::service::Service;
+use crate::tables::actions::{self, CHANGES};
+use crate::tables::lost_calls;
+
+/// How long calls wait after a loss for nodes that have not started yet. A node that is gone never reports.
+const REPORT_WAIT_MICROS: i64 = 120_000_000;
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
+const REGISTRATION_RETRY: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Compares the send log with the database.
+    pub(crate) async fn publish_evidence(&self) -> Result<(), StoreError> {
+        if !self.send_log.exists() {
+            return Ok(());
+        }
+        let sender = self.send_log.sender().await?;
+        let loss = self.engine.continuity().restored_at();
+        let is_new_loss = loss != sender.scanned_loss;
+        let mut before = i64::MAX;
+        loop {
+            let page = self.send_log.page(before).await?;
+            let Some(&(oldest, _)) = page.last() else { break };
+            before = oldest;
+            let has_lost =
+                lost_calls::add(&self.engine, page.into_iter().map(|(_, evidence)| evidence).collect())
+                    .await?;
+            // A failover that no mark has revealed loses only the newest commits.
+            if !has_lost && !is_new_loss {
+                break;
+            }
+        }
+        if is_new_loss {
+            if matches!(self.engine, Engine::Postgres(_)) {
+                lost_calls::report(&self.engine, sender.id, loss).await?;
+            }
+            self.send_log.set_scanned_loss(loss).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a node that has not started since the latest loss may know of calls that the database does not.
+    pub(crate) async fn awaits_evidence(&self) -> Result<bool, StoreError> {
+        let Some(loss) = self.engine.continuity().unaccounted_until() else { return Ok(false) };
+        // The nodes that wrote a backup may have used another engine, but SQLite has only this one.
+        if matches!(self.engine, Engine::Sqlite(_))
+            || self.now().micros() - loss.micros() >= REPORT_WAIT_MICROS
+        {
+            return Ok(false);
+        }
+        Ok(!lost_calls::have_all_reported(&self.engine, loss).await?)
+    }
+
+    /// Registers this data folder and writes successes to the send log, until the node stops.
+    pub(crate) async fn maintain_send_log(&self, shutdown: Shutdown) {
+        let flushing = async {
+            loop {
+                self.send_log.has_successes.notified().await;
+                tokio::time::sleep(FLUSH_DELAY).await;
+                self.flush_send_log().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => {}
+            _ = async { tokio::join!(self.register_when_used(), flushing) } => {}
+        }
+        self.flush_send_log().await;
+        self.send_log.close();
+    }
+
+    async fn flush_send_log(&self) {
+        if let Err(error) = self.send_log.flush().await {
+            tracing::warn!(component = "actions", %error, "Successes are missing from the send log");
+        }
+    }
+
+    /// A backup must list the nodes that send calls after it, so a node registers before its first call.
+    async fn register_when_used(&self) {
+        if matches!(self.engine, Engine::Sqlite(_)) {
+            return;
+        }
+        let mut changes = self.journal().line().store.changes().watch_kind(CHANGES);
+        loop {
+            changes.mark_unchanged();
+            match self.register().await {
+                Ok(true) => return,
+                Ok(false) => drop(changes.changed().await),
+                Err(error) => {
+                    tracing::debug!(component = "actions", %error, "This node is not registered as a sender yet; retrying");
+                    tokio::time::sleep(REGISTRATION_RETRY).await;
+                }
+            }
+        }
+    }
+
+    /// Returns false if the database has no actions.
+    async fn register(&self) -> Result<bool, StoreError> {
+        if !actions::are_used(&self.engine).await? {
+            return Ok(false);
+        }
+        let sender = self.send_log.sender().await?;
+        // Registering reports the latest loss, and a node that started on a standby has not compared its log yet.
+        self.publish_evidence().await?;
+        lost_calls::report(&self.engine, sender.id, self.engine.continuity().restored_at()).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,128 @@
+//! The evidence about calls of lost histories, and the data folders that can have more of it.
+//!
+//! Rows are only ever added, so sources can be merged in any order, any number of times, and by several nodes at once.
+
+use std::collections::{HashMap, HashSet};
+
+use bowline_causation::calls::CallState;
+use bowline_store::continuity::{self, CarriedTable, Entry};
+use bowline_store::sql::{by_engine, decode, sql};
+use bowline_store::{Engine, StoreError};
+use bowline_types::Timestamp;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::actions::CHANGES;
+use super::calls;
+use crate::evidence::Evidence;
+use crate::lifecycle::CallRecord;
+
+/// The calls of a store that a restore replaces. An entry's version is the time of the call's last change.
+pub(crate) const CALLS: CarriedTable = CarriedTable {
+    kind: "call",
+    since: 89,
+    changes: CHANGES,
+    sqlite: "SELECT json_array(hex(call_id), created_at, details) FROM action_calls",
+    postgres: "SELECT json_build_array(call_id, created_at, details)::text FROM action_calls",
+    entry: |row| {
+        let (call_id, created_micros, details): (Uuid, i64, String) = serde_json::from_str(row)?;
+        Ok(match serde_json::from_str::<CallRecord>(&details) {
+            Ok(call) => entry_of(&Evidence::of(&call)),
+            // A damaged call may have been sent at any time, unless the backup knows better.
+            Err(_) => {
+                let created_at = Timestamp::from_micros(created_micros);
+                let evidence = Evidence {
+                    call_id,
+                    created_at,
+                    revision: i64::MAX,
+                    changed_at: created_at,
+                    state: CallState::Unknown,
+                    sent_since: Some(created_at),
+                };
+                Entry { version: i64::MAX, ..entry_of(&evidence) }
+            }
+        })
+    },
+};
+
+/// The evidence that such a store has from earlier losses.
+pub(crate) const EVIDENCE: CarriedTable = CarriedTable {
+    kind: "lost_call",
+    since: 93,
+    changes: CHANGES,
+    sqlite: "SELECT details FROM lost_calls",
+    postgres: "SELECT details FROM lost_calls",
+    entry: |row| Ok(entry_of(&serde_json::from_str(row)?)),
+};
+
+/// The evidence in its inbox, if it was itself restored and never started.
+const UNAPPLIED: CarriedTable = CarriedTable {
+    since: continuity::SINCE,
+    sqlite: "SELECT value FROM continuity_entries WHERE kind IN ('call', 'lost_call')",
+    postgres: "SELECT value FROM continuity_entries WHERE kind IN ('call', 'lost_call')",
+    ..EVIDENCE
+};
+
+/// What a restore copies from the store that it replaces. The first has the calls themselves, versioned by their last change.
+pub const REPLACED_CALLS: &[CarriedTable] = &[CALLS, EVIDENCE, UNAPPLIED];
+
+/// Adds the evidence that the database lacks. Returns whether there was any.
+pub(crate) async fn add(engine: &Engine, mut evidence: Vec<Evidence>) -> Result<bool, StoreError> {
+    if evidence.is_empty() {
+        return Ok(false);
+    }
+    let mut ids: Vec<Uuid> = evidence.iter().map(|one| one.call_id).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    let rows: HashMap<_, _> =
+        calls::of_ids(engine, &ids).await?.into_iter().map(|call| (call.id, call)).collect();
+    evidence.retain(|one| rows.get(&one.call_id).is_none_or(|call| !one.is_known_to(call)));
+    if evidence.is_empty() {
+        return Ok(false);
+    }
+    // Read first, so that a node with nothing new also starts on a database that accepts no writes.
+    let stored = by_engine(|dialect| {
+        format!("SELECT evidence_id FROM lost_calls WHERE evidence_id = {}", dialect.any(1))
+    });
+    let stored = stored.bind_each(evidence.iter().map(Evidence::id)).read(engine).await?;
+    let stored: HashSet<Uuid> = decode(&stored, |row| row.get("evidence_id"))?.into_iter().collect();
+    evidence.retain(|one| !stored.contains(&one.id()));
+    if evidence.is_empty() {
+        return Ok(false);
+    }
+    // Concurrent nodes insert in the same order, so they cannot deadlock.
+    evidence.sort_by_cached_key(Evidence::id);
+    let insert = by_engine(|dialect| {
+        let lists = dialect.lists(1, "evidence_id, call_id, details");
+        format!("INSERT INTO lost_calls SELECT * FROM {lists} WHERE true ON CONFLICT DO NOTHING")
+    });
+    insert
+        .bind_each(evidence.iter().map(Evidence::id))
+        .bind_each(evidence.iter().map(|one| one.call_id))
+        .bind_each(evidence.iter().map(|one| json!(one).to_string()))
+        .change(engine)
+        .await?;
+    Ok(true)
+}
+
+/// Registers a data folder, and notes that it has added its evidence for the losses up to this one.
+pub(crate) async fn report(
+    engine: &Engine,
+    sender_id: Uuid,
+    loss: Option<Timestamp>,
+) -> Result<(), StoreError> {
+    const SQL: &str = "INSERT INTO call_senders VALUES ($1, $2)
+        ON CONFLICT (sender_id) DO UPDATE SET reported_loss = $2 WHERE call_senders.reported_loss < $2";
+    sql(SQL).bind(sender_id).bind(loss.map_or(0, Timestamp::micros)).change(engine).await.map(drop)
+}
+
+/// Whether every registered data folder has added its evidence for a loss.
+pub(crate) async fn have_all_reported(engine: &Engine, loss: Timestamp) -> Result<bool, StoreError> {
+    let missing =
+        sql("SELECT 1 AS missing FROM call_senders WHERE reported_loss < $1 LIMIT 1").bind(loss.micros());
+    Ok(missing.read_one(engine).await?.is_none())
+}
+
+fn entry_of(evidence: &Evidence) -> Entry {
+    Entry::new(evidence.id(), evidence.changed_at.micros().max(1), evidence)
+}

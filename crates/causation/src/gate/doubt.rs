@@ -1,0 +1,86 @@
+//! Whether the node may already have made a call, in a history that the database has lost.
+//!
+//! After a restore, restored jobs, timers and messages run again. Unless the restore knows all lost calls, whatever follows
+//! from an earlier cause is in doubt. Without such a restore, nothing here reads or writes.
+
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::{EventId, TenantId, Timestamp, public_tenant};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::calls::CLIENT_INITIATOR;
+use crate::{ActionError, Automation, CausedBy, Journal, call};
+
+/// Kept in the journal for a story whose first event repeats earlier work.
+#[derive(Serialize, Deserialize)]
+struct Doubt {
+    pending_since: Timestamp,
+}
+
+impl Automation {
+    /// The earliest time at which a call may have been made in a lost history; `None` if that is ruled out.
+    ///
+    /// `path` ends with the call's direct cause. `pending_since` is the time of an agent's message or timer.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn doubtful_since(
+        &self,
+        tenant_id: TenantId,
+        path: &[StoredEvent],
+        pending_since: Option<Timestamp>,
+    ) -> Result<Option<Timestamp>, StoreError> {
+        let Some(unaccounted_until) = self.unaccounted_until() else { return Ok(None) };
+        // A client decides for itself whether to continue a story, so what precedes its call is not repeated.
+        let causes = &path[path.iter().rposition(is_by_client).unwrap_or(0)..];
+        let mut times: Vec<Timestamp> = causes.iter().map(first_seen_at).chain(pending_since).collect();
+        if let Some(first) = causes.first()
+            && let Some(note) =
+                self.journal().get(tenant_id, Journal::pointer_id(&key_of(first.envelope.event_id))).await?
+        {
+            times.push(Journal::payload::<Doubt>(&note)?.pending_since);
+        }
+        Ok(times.into_iter().min().filter(|earliest| *earliest < unaccounted_until))
+    }
+
+    /// Passes the doubt about an agent's message or timer on to the story that its action is about to begin. The line would
+    /// otherwise show only a new event.
+    ///
+    /// # Errors
+    /// As [`Journal::note`].
+    pub async fn inherit_doubt(
+        &self,
+        tenant_id: TenantId,
+        key: EventId,
+        pending_since: Timestamp,
+    ) -> Result<(), ActionError> {
+        if self.unaccounted_until().is_some_and(|until| pending_since < until) {
+            // The first events of a native action, a named call and a contract call.
+            for first in [key, call::request_id(key.uuid()), Journal::transaction_id(key, 0)] {
+                self.journal().note(tenant_id, key_of(first), json!(Doubt { pending_since })).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unaccounted_until(&self) -> Option<Timestamp> {
+        self.journal().line().store.engine().continuity().unaccounted_until()
+    }
+}
+
+fn key_of(first: EventId) -> String {
+    format!("doubt/{first}")
+}
+
+fn is_by_client(event: &StoredEvent) -> bool {
+    CausedBy::of(&event.envelope).and_then(|cause| cause.via).is_some_and(|via| via.kind == CLIENT_INITIATOR)
+}
+
+/// A chain's events are indexed again after a restore, so their receipts do not show their age.
+fn first_seen_at(event: &StoredEvent) -> Timestamp {
+    let sequenced_at = event.receipt.sequenced_at;
+    match event.envelope.created_at_timestamp() {
+        Ok(created_at) if event.envelope.stream.tenant_id == public_tenant() => created_at.min(sequenced_at),
+        _ => sequenced_at,
+    }
+}
