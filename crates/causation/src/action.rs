@@ -55,6 +55,9 @@ pub enum ActionError {
     /// It may or may not have taken effect. Repeat the request with backoff.
     #[error("{0}")]
     Interrupted(String),
+    /// The database cannot be used at the moment. Like [`Self::Interrupted`], but it says nothing about the action.
+    #[error("{0}")]
+    Unavailable(String),
     /// Repeating it is pointless until someone removes the cause.
     #[error("{0}")]
     Rejected(String),
@@ -160,7 +163,10 @@ impl ActionRequest {
 
 impl From<StoreError> for ActionError {
     fn from(error: StoreError) -> Self {
-        Self::Interrupted(error.to_string())
+        match error.retryable() {
+            true => Self::Unavailable(error.to_string()),
+            false => Self::Interrupted(error.to_string()),
+        }
     }
 }
 

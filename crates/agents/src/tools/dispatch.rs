@@ -107,12 +107,17 @@ impl Tools {
         let event @ Some(_) = asked.cause.story() else {
             return Ok(Permit::exempt(Exemption::WithoutCause));
         };
+        let mut is_reported = false;
         let checked = loop {
             let request = LogRequest::Admit(asked.agent.tenant_id(), CausedBy { event, via: None });
             match self.query_log(request).await {
                 Err(ActionError::Pending(wait)) => {
                     ticket.park();
                     tokio::time::sleep(wait).await;
+                    self.may_call(ticket, &asked.agent).await?;
+                }
+                Err(ActionError::Unavailable(_)) => {
+                    self.wait_for_log(ticket, asked, &mut is_reported).await;
                     self.may_call(ticket, &asked.agent).await?;
                 }
                 checked => break checked,

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::dispatch::{AGENT_REMOVED, NO_SUCH_TOOL, Withdrawal};
 use super::event_log::LogRequest;
-use super::native::{INTERRUPTIONS_MAX, RETRY_INTERVAL, granted_arguments};
+use super::native::{RETRY_INTERVAL, granted_arguments};
 use super::outcomes::EndedCalls;
 use super::queue::Ticket;
 use super::{PendingToolCall, Tools, not_called};
@@ -88,7 +88,8 @@ impl Tools {
         asked: &PendingToolCall,
         (action, arguments): (&str, &Content),
     ) -> Option<Result<Box<RawValue>, ToolError>> {
-        let (agent, mut interruptions) = (&asked.agent, 0);
+        let agent = &asked.agent;
+        let mut is_reported = false;
         let (tenant_id, caller) = (agent.tenant_id(), caller_of(&self.0.registry, agent));
         let id = call_id(tenant_id, action, &caller, &asked.id);
         let mut accepted = loop {
@@ -103,17 +104,11 @@ impl Tools {
             };
             let (outcome, problem) = match result {
                 Ok(call) => break call,
-                Err(CallError::Interrupted(_)) if interruptions < INTERRUPTIONS_MAX => {
-                    interruptions += 1;
-                    ticket.park();
-                    tokio::time::sleep(RETRY_INTERVAL).await;
+                Err(CallError::Interrupted(_) | CallError::Damaged(_)) => {
+                    self.wait_for_log(ticket, asked, &mut is_reported).await;
                     continue;
                 }
-                Err(
-                    CallError::Interrupted(problem)
-                    | CallError::KeyReused(problem)
-                    | CallError::Damaged(problem),
-                ) => {
+                Err(CallError::KeyReused(problem)) => {
                     self.report_to_operator(
                         asked,
                         &format!("the outcome of call {id} is unknown: {problem}"),
@@ -146,7 +141,7 @@ impl Tools {
             };
             match polled {
                 Ok(call) => (interval, accepted) = (next_interval(call.state, waited), call),
-                Err(CallError::Interrupted(_)) => interval = Some(RETRY_INTERVAL),
+                Err(CallError::Interrupted(_) | CallError::Damaged(_)) => interval = Some(RETRY_INTERVAL),
                 Err(error) => return Some(Err(ToolError::new(ToolOutcome::Unknown, error.to_string()))),
             }
         }

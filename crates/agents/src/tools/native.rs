@@ -22,8 +22,9 @@ use crate::model::{ActionGrant, Content, LogLevel};
 
 const ARGUMENTS_BYTES_MAX: usize = 1 << 20;
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interrupted attempts, about five minutes' worth, after which the agent is told that the outcome is unknown.
-pub(super) const INTERRUPTIONS_MAX: u32 = 300;
+/// Interrupted attempts at an action that has started, about five minutes' worth, after which the agent is told that the outcome
+/// is unknown. An outage of the database does not count.
+const INTERRUPTIONS_MAX: u32 = 300;
 
 /// Why an attempt has no result.
 enum AttemptError {
@@ -70,7 +71,9 @@ impl Tools {
         if let Some(action) = &call.named {
             return Box::pin(self.call_named(ticket, call, (action, arguments))).await;
         }
-        let (mut interruptions, mut may_have_run) = (0, call.is_resumed);
+        let mut interruptions = 0;
+        let mut may_have_run = call.is_resumed;
+        let mut is_reported = false;
         loop {
             let result = match self.may_call(ticket, &call.agent).await {
                 Err(Withdrawal::Interrupted) => return None,
@@ -85,6 +88,14 @@ impl Tools {
                 Err(AttemptError::Blocked(error)) => error,
                 Err(AttemptError::Action(ActionError::Pending(wait))) => {
                     tokio::time::sleep(wait).await;
+                    continue;
+                }
+                Err(AttemptError::Action(ActionError::Unavailable(_))) => {
+                    self.wait_for_log(ticket, call, &mut is_reported).await;
+                    continue;
+                }
+                Err(AttemptError::Action(ActionError::Interrupted(_))) if !may_have_run => {
+                    self.wait_for_log(ticket, call, &mut is_reported).await;
                     continue;
                 }
                 Err(AttemptError::Action(ActionError::Interrupted(_)))
@@ -102,6 +113,21 @@ impl Tools {
             };
             return Some(Err(error));
         }
+    }
+
+    /// Pauses a call that cannot reach the event log. It waits without a limit, because giving up would lose an acknowledged message.
+    pub(super) async fn wait_for_log(
+        &self,
+        ticket: &mut Ticket,
+        call: &PendingToolCall,
+        is_reported: &mut bool,
+    ) {
+        if !std::mem::replace(is_reported, true) {
+            let line = format!("the call of `{}` waits until the database can be used", call.tool);
+            call.agent.logs().tell(LogLevel::Warn, line, self.0.router.clock().now());
+        }
+        ticket.park();
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 
     /// Leaves a dead letter for a problem that the agent cannot resolve, and might ignore.
@@ -182,7 +208,9 @@ impl Tools {
 
 fn tool_error(error: &ActionError) -> ToolError {
     let outcome = match error {
-        ActionError::Pending(_) | ActionError::Interrupted(_) => ToolOutcome::Unknown,
+        ActionError::Pending(_) | ActionError::Interrupted(_) | ActionError::Unavailable(_) => {
+            ToolOutcome::Unknown
+        }
         ActionError::Rejected(_) => ToolOutcome::Failed,
         ActionError::Loop(_) | ActionError::SpendingLimit(_) => ToolOutcome::NotCalled,
     };

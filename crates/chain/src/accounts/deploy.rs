@@ -131,7 +131,7 @@ impl Accounts {
             {
                 Ok(id) => last = self.chain.wait_for(id).await?.receipt.outcome.map(|_| Some(id))?,
                 Err(ActionError::Pending(wait)) => tokio::time::sleep(wait).await,
-                Err(ActionError::Interrupted(problem)) => {
+                Err(ActionError::Interrupted(problem) | ActionError::Unavailable(problem)) => {
                     return Err(Refusal::new(ChainCode::Unavailable, problem));
                 }
                 Err(error) => return Err(Refusal::new(ChainCode::Validation, error.to_string())),

@@ -144,7 +144,9 @@ impl From<ActionError> for Outcome {
     fn from(error: ActionError) -> Self {
         Self::Failed(match error {
             ActionError::Pending(wait) => return Self::RateLimited(wait),
-            ActionError::Interrupted(problem) => Failure::passing(FailureCode::ActionInterrupted, problem),
+            ActionError::Interrupted(problem) | ActionError::Unavailable(problem) => {
+                Failure::passing(FailureCode::ActionInterrupted, problem)
+            }
             ActionError::Rejected(problem) => Failure::of_event(FailureCode::ActionRejected, problem),
             ActionError::Loop(problem) => Failure::of_event(FailureCode::LoopDetected, problem),
             ActionError::SpendingLimit(problem) => Failure::of_event(FailureCode::SpendingLimit, problem),
