@@ -96,6 +96,21 @@ pub trait Subscriptions: fmt::Debug + Send + Sync {
         patterns: &[String],
         is_node_only: bool,
     ) -> Result<(), String>;
+
+    /// The subscriptions of all organizations.
+    async fn list(&self) -> Result<Vec<Subscription>, String>;
+
+    /// Ends those of the listed subscriptions that belong to none of these agents.
+    async fn retain(&self, listed: Vec<Subscription>, agents: &[AgentId]) -> Result<(), String>;
+}
+
+/// A stored subscription.
+#[derive(Debug, Clone, Copy)]
+pub struct Subscription {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// Its own ID, which derives from its agent's.
+    pub id: Uuid,
 }
 
 /// Knows which blocks of the contract chain are final.

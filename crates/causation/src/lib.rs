@@ -22,7 +22,9 @@ mod steps;
 pub mod work;
 
 pub use action::{ActionError, ActionHandler, ActionKind, ActionRequest, parse_arguments};
-pub use automation::{Automation, DeliveryIndex, DeliveryStatus, Finality, RegistryGuard, Subscriptions};
+pub use automation::{
+    Automation, DeliveryIndex, DeliveryStatus, Finality, RegistryGuard, Subscription, Subscriptions,
+};
 pub use bowline_line::AppendedEvent;
 pub use bowline_records::{CausedBy, EventRef, Initiator, Link, call, is_bookkeeping, names};
 pub use eraser::CopyEraser;

@@ -160,6 +160,10 @@ impl Handle {
         Ok((records.iter().map(|record| self.view(record)).collect(), total))
     }
 
+    pub(crate) fn engine(&self) -> bowline_store::Engine {
+        self.0.dependencies.store.engine()
+    }
+
     /// A page of the triggers of all organizations, each with its own, and how many match in all.
     ///
     /// # Errors

@@ -3,17 +3,23 @@
 //! They therefore have the retries, dead letters and loop limit of any trigger. The trigger's ID follows from the agent's, so
 //! processes that set the same subscription concurrently create one trigger.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
-use bowline_causation::{ActionKind, Subscriptions};
+use bowline_causation::{ActionKind, Subscription, Subscriptions};
+use bowline_store::sql::{decode, sql};
 use bowline_types::{AgentId, TenantId};
 use serde_json::{Map, json};
-use uuid::Uuid;
+use uuid::{Uuid, Version};
 
 use crate::input::{ActionInput, ConditionInput, SignedBy, TriggerChanges, TriggerInput};
 use crate::{Handle, TriggerError};
 
 /// A deleted trigger's ID cannot be used again, so each agent has this many.
 const IDS_MAX: u8 = 32;
+
+/// It marks the stored subscriptions, including those of earlier releases, so it MUST NOT change.
+const DESCRIPTION: &str = "Maintained from `events` in the agent's manifest.";
 
 #[async_trait]
 impl Subscriptions for Handle {
@@ -31,6 +37,38 @@ impl Subscriptions for Handle {
             other => other.to_string(),
         })
     }
+
+    async fn list(&self) -> Result<Vec<Subscription>, String> {
+        const SQL: &str = "SELECT tenant_id, trigger_id FROM triggers
+            WHERE deleted_at IS NULL AND description = $1 AND name LIKE 'agent %: events'";
+        let read = async {
+            let rows = sql(SQL).bind(DESCRIPTION).read(&self.engine()).await?;
+            decode(&rows, |row| {
+                Ok(Subscription { tenant_id: row.get("tenant_id")?, id: row.get("trigger_id")? })
+            })
+        };
+        let mut listed = read.await.map_err(|error| error.to_string())?;
+        // A user's copy of such a trigger has a random ID.
+        listed.retain(|subscription| subscription.id.get_version() == Some(Version::Sha1));
+        Ok(listed)
+    }
+
+    async fn retain(&self, listed: Vec<Subscription>, agents: &[AgentId]) -> Result<(), String> {
+        let owned: HashSet<Uuid> = agents.iter().copied().flat_map(ids_of).collect();
+        for Subscription { tenant_id, id } in listed {
+            if !owned.contains(&id) {
+                match self.delete(tenant_id, id).await {
+                    Ok(()) | Err(TriggerError::Absent(_)) => {}
+                    Err(error) => return Err(error.to_string()),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn ids_of(agent_id: AgentId) -> impl Iterator<Item = Uuid> {
+    (0..IDS_MAX).map(move |number| Uuid::new_v5(&agent_id.uuid(), &[b'e', number]))
 }
 
 impl Handle {
@@ -46,7 +84,7 @@ impl Handle {
             stored.len() == input.conditions.len()
                 && stored.iter().zip(&input.conditions).all(|(old, new)| old.says_the_same(new))
         };
-        for id in (0..IDS_MAX).map(|number| Uuid::new_v5(&agent_id.uuid(), &[b'e', number])) {
+        for id in ids_of(agent_id) {
             result = match (self.get(tenant_id, id).await, patterns) {
                 (Err(TriggerError::Absent(_)), []) => continue,
                 (Err(TriggerError::Absent(_)), _) => self.create_with_id(tenant_id, id, input.clone()).await,
@@ -75,7 +113,7 @@ pub fn subscription_trigger(agent: &str, patterns: &[String], is_node_only: bool
         (ActionKind::SendToAgent.as_str().to_owned(), Map::from_iter([("agent".to_owned(), json!(agent))]));
     TriggerInput {
         name: format!("agent {agent}: events"),
-        description: Some("Maintained from `events` in the agent's manifest.".to_owned()),
+        description: Some(DESCRIPTION.to_owned()),
         chain_id: None,
         registry: Some("line".to_owned()),
         enabled: true,

@@ -1,16 +1,17 @@
 //! Keeps event subscriptions equal to the `events` of the deployed manifests.
 //!
 //! It reconciles before a deployment or removal is acknowledged, and on a timer for rollouts, rollbacks and restarts.
+//! What this process has applied is only a cache: the stored agents decide which stored subscriptions remain.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bowline_causation::Automation;
+use bowline_causation::{Automation, Subscriptions};
 use bowline_runtime::Shutdown;
-use bowline_types::{AgentId, TenantId};
+use bowline_types::AgentId;
 use tokio::sync::Mutex;
 
 use crate::host::instances::first_of;
@@ -23,7 +24,14 @@ pub(crate) struct Subscriber {
     automation: OnceLock<Automation>,
     /// Another member holds the event log, so this database has no subscriptions.
     is_suspended: AtomicBool,
-    applied: Mutex<HashMap<AgentId, (TenantId, Selection)>>,
+    applied: Mutex<Applied>,
+}
+
+#[derive(Debug, Default)]
+struct Applied {
+    selections: HashMap<AgentId, Selection>,
+    /// Whether the database has no subscription that this process does not know of.
+    is_pruned: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -55,52 +63,75 @@ impl Subscriber {
     /// Applies the agent's current manifest. Of several instances, only the first receives events.
     pub(crate) async fn reconcile(&self, host: &Host, agent: &Agent) -> Result<(), String> {
         let mut applied = self.applied.lock().await;
-        let (tenant_id, id, manifest) = (agent.tenant_id(), agent.id(), agent.manifest());
+        let manifest = agent.manifest();
         let selection = match self.is_suspended.load(Ordering::Relaxed) {
             true => Selection::default(),
             false => {
                 Selection { patterns: manifest.events.clone(), is_node_only: manifest.signed_by.is_some() }
             }
         };
-        if applied.get(&id).map_or(!manifest.events.is_empty(), |(_, known)| *known != selection)
+        let known = applied.selections.get(&agent.id());
+        if known.map_or(!manifest.events.is_empty(), |known| *known != selection)
             && first_of(host.agents(), agent).is_none()
         {
-            self.set(tenant_id, (id, agent.name().as_str()), &selection).await?;
-            applied.insert(id, (tenant_id, selection));
+            // A removed agent's subscription delivers by name, so it must end before its successor's begins.
+            self.prune(host, &mut applied).await?;
+            let subscriber = (agent.id(), agent.name().as_str());
+            self.provider()?
+                .set(agent.tenant_id(), subscriber, &selection.patterns, selection.is_node_only)
+                .await?;
+            applied.selections.insert(agent.id(), selection);
         }
         Ok(())
     }
 
     pub(crate) async fn reconcile_all(&self, host: &Host) {
+        self.unsubscribe_removed(host).await;
         for agent in host.agents().of_tenant(None) {
             self.reconcile(host, &agent).await.unwrap_or_else(|problem| report(agent.id(), &problem));
         }
-        self.unsubscribe_removed(host).await;
     }
 
     /// Ends the subscriptions of agents that no longer exist. The timer retries a failure.
     pub(crate) async fn unsubscribe_removed(&self, host: &Host) {
-        let mut applied = self.applied.lock().await;
-        let removed: Vec<_> = applied.extract_if(|id, _| host.agents().get(*id).is_none()).collect();
-        for (id, (tenant_id, selection)) in removed {
-            if let Err(problem) = self.set(tenant_id, (id, ""), &Selection::default()).await {
-                report(id, &problem);
-                applied.insert(id, (tenant_id, selection));
-            }
+        if let Err(problem) = self.prune(host, &mut *self.applied.lock().await).await {
+            tracing::warn!(
+                component = "agents",
+                problem,
+                "Cannot end the subscriptions of removed agents, retrying"
+            );
         }
     }
 
-    async fn set(
-        &self,
-        tenant_id: TenantId,
-        agent: (AgentId, &str),
-        selection: &Selection,
-    ) -> Result<(), String> {
+    /// Compares the stored subscriptions with the agents after a start, and after a subscriber was removed.
+    async fn prune(&self, host: &Host, applied: &mut Applied) -> Result<(), String> {
+        let subscribers = applied.selections.len();
+        applied.selections.retain(|id, _| host.agents().get(*id).is_some());
+        applied.is_pruned &= applied.selections.len() == subscribers;
+        if applied.is_pruned {
+            return Ok(());
+        }
+        let Ok(provider) = self.provider() else { return Ok(()) };
+        let listed = provider.list().await?;
+        if !listed.is_empty() {
+            // Another member subscribes an agent after its deployment is committed. So after this, every listed one is known.
+            if let Some(cluster) = host.store().cluster() {
+                cluster.barrier().await.map_err(|error| error.to_string())?;
+            }
+            let agents = host.agents().of_tenant(None);
+            let subscribers = agents.iter().filter(|agent| !agent.manifest().events.is_empty());
+            let subscribers: Vec<_> = subscribers.map(|agent| agent.id()).collect();
+            provider.retain(listed, &subscribers).await?;
+            // A rollback can bring `events` back, and must then subscribe again.
+            applied.selections.retain(|id, _| subscribers.contains(id));
+        }
+        applied.is_pruned = true;
+        Ok(())
+    }
+
+    fn provider(&self) -> Result<Arc<dyn Subscriptions>, String> {
         let provider = self.automation.get().and_then(Automation::subscriptions);
-        provider
-            .ok_or("this build has no triggers")?
-            .set(tenant_id, agent, &selection.patterns, selection.is_node_only)
-            .await
+        provider.ok_or_else(|| "this build has no triggers".to_owned())
     }
 }
 
