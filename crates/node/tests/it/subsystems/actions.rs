@@ -35,6 +35,11 @@ fn amount_schema() -> Value {
 /// Starts a node whose action `refund` needs the approval of `reviewer` for amounts above 100.
 async fn start_with_review(database: &TestDatabase, receiver: &Receiver) -> Rig {
     let rig = Rig::start_with(database, |config| config.approvals.enabled = true).await;
+    require_review(&rig, receiver).await;
+    rig
+}
+
+pub(super) async fn require_review(rig: &Rig, receiver: &Receiver) {
     let reviewer =
         json!({ "login": "reviewer", "password": PASSWORD, "name": "Reviewer", "roles": ["APPROVER"] });
     rig.admin.post("/approvals/api/v1/users", reviewer).await.success();
@@ -55,7 +60,6 @@ async fn start_with_review(database: &TestDatabase, receiver: &Receiver) -> Rig 
     // Names are resolved through a projection, which lags behind the publication.
     until(async || rig.admin.get(workflows).await.text.contains(&id)).await;
     rig.define_action("refund", &receiver.url(), reviewed_refund()).await;
-    rig
 }
 
 fn reviewed_refund() -> Value {
@@ -120,7 +124,9 @@ async fn rejected_requests_send_nothing(database: Arc<TestDatabase>) {
     rig.define_action("restricted", &receiver.url(), json!({ "callers": ["agent:support"] })).await;
 
     // Not even an administrator can call an action that does not list it.
-    rig.call("restricted", refund("a", 1)).await.assert_error(403, "INSUFFICIENT_PERMISSIONS");
+    let forbidden = rig.call("restricted", refund("a", 1)).await;
+    assert_eq!(forbidden.status, 403, "{}", forbidden.text);
+    assert_eq!(forbidden.body["code"], "insufficient_permissions");
     for arguments in [json!({ "amount": "1" }), json!({ "recipient": "x" }), json!([1])] {
         let request = json!({ "idempotency_key": "a", "arguments": arguments });
         rig.call("refund", request).await.assert_error(400, "INVALID_FIELD_VALUE");

@@ -27,6 +27,8 @@ macro_rules! on_both_stores {
 }
 
 mod actions;
+mod call_costs;
+mod call_faults;
 mod causation;
 mod checkpoints;
 mod erasure;

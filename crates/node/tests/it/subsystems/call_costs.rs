@@ -1,0 +1,147 @@
+//! What a call costs PostgreSQL, counted in statements, commits and index entries instead of time.
+//!
+//! The limits are the present counts with a little slack, so a change that adds a round trip to every call has to raise them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
+use bowline_store::sql::{only, sql};
+use bowline_store::{LineStore, PostgresStore};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::receiver::Receiver;
+use super::rig::{Rig, run, until};
+
+/// From the request to the recorded end of the job, for a call that has no other to share a statement with.
+const STATEMENTS_MAX: u64 = 35;
+const COMMITS_MAX: u64 = 7;
+
+/// Records each transaction that writes to one of a call's tables.
+const COUNT_COMMITS: &str = "
+    CREATE TABLE commits (id bigint PRIMARY KEY);
+    CREATE FUNCTION count_commit() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN INSERT INTO commits VALUES (txid_current()) ON CONFLICT DO NOTHING; RETURN NULL; END $$;
+    CREATE TRIGGER counted AFTER INSERT ON ves_events FOR EACH ROW EXECUTE FUNCTION count_commit();
+    CREATE TRIGGER counted AFTER INSERT OR UPDATE ON action_calls FOR EACH ROW EXECUTE FUNCTION count_commit();
+    CREATE TRIGGER counted AFTER INSERT OR UPDATE ON action_jobs FOR EACH ROW EXECUTE FUNCTION count_commit()";
+
+mod postgres {
+    use super::{Engine, run};
+
+    #[test]
+    fn call_takes_few_statements_and_commits() {
+        run(Engine::Postgres, super::call_takes_few_statements_and_commits);
+    }
+
+    #[test]
+    fn admission_does_not_read_the_backlog() {
+        run(Engine::Postgres, super::admission_does_not_read_the_backlog);
+    }
+}
+
+fn request(key: u32) -> Value {
+    json!({ "idempotency_key": key.to_string(), "arguments": { "amount": 500 } })
+}
+
+async fn number(store: &dyn LineStore, query: &'static str) -> u64 {
+    only(sql(query).read(&store.engine()).await.unwrap()).unwrap().get("number").unwrap()
+}
+
+async fn call_takes_few_statements_and_commits(database: Arc<TestDatabase>) {
+    let observer = database.open().await;
+    database.execute(COUNT_COMMITS).await;
+    let statements = Arc::new(AtomicU64::new(0));
+    let mut config = database.postgres();
+    config.url = counting_proxy(&database.url(), Arc::clone(&statements)).await;
+    let (store, _) = PostgresStore::open(config).await.unwrap();
+    let rig = Rig::start_on(Arc::new(store), |_| {}).await;
+    let receiver = Receiver::start().await;
+    rig.define_action("refund", &receiver.url(), json!({})).await;
+
+    // Background tasks only add to a call's count, so the smallest one is its own.
+    let mut fewest = u64::MAX;
+    let calls = 40;
+    let mut commits_before = 0;
+    for key in 0..=calls {
+        let before = statements.load(Ordering::Relaxed);
+        let called = rig.admin.post("/api/v1/actions/refund/calls?wait=30", request(key)).await.success();
+        assert_eq!(called["data"]["state"], "succeeded");
+        let unfinished = "SELECT count(*) AS number FROM action_jobs WHERE state <> 'succeeded'";
+        until(async || number(observer.as_ref(), unfinished).await == 0).await;
+        fewest = fewest.min(statements.load(Ordering::Relaxed) - before);
+        if key == 0 {
+            commits_before = number(observer.as_ref(), "SELECT count(*) AS number FROM commits").await;
+        }
+    }
+    let commits = number(observer.as_ref(), "SELECT count(*) AS number FROM commits").await - commits_before;
+    assert!((10..=STATEMENTS_MAX).contains(&fewest), "{fewest} statements");
+    assert!((1..=COMMITS_MAX).contains(&(commits / u64::from(calls))), "{commits} commits for {calls} calls");
+    rig.stop().await;
+    observer.close().await;
+}
+
+async fn admission_does_not_read_the_backlog(database: Arc<TestDatabase>) {
+    let rig = Rig::start_with(&database, |config| config.approvals.enabled = true).await;
+    let receiver = Receiver::start().await;
+    super::actions::require_review(&rig, &receiver).await;
+    let patient = json!({ "approval": { "workflow": "Review" }, "open_calls_max": 1_000_000 });
+    rig.define_action("refund", &receiver.url(), patient).await;
+    rig.start_call("refund", request(0)).await;
+    database.fill("action_calls", &[("call_id", "{id}"), ("story_id", "{id}")]).await;
+    let calls = 50;
+    for key in 1..=calls {
+        rig.start_call("refund", request(key)).await;
+    }
+    rig.stop().await;
+
+    // A session reports its statistics when it ends.
+    let observer = database.open().await;
+    let inserted = "SELECT n_tup_ins AS number FROM pg_stat_user_tables WHERE relname = 'action_calls'";
+    until(async || number(observer.as_ref(), inserted).await > u64::from(FILLED_ROWS + calls)).await;
+    let read = "SELECT seq_tup_read + (SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes i WHERE i.relid = t.relid)
+        AS number FROM pg_stat_user_tables t WHERE relname = 'action_calls'";
+    let read = number(observer.as_ref(), read).await;
+    // Counting for each call would read the backlog 50 times. The reconciler reads it after a change of a definition.
+    assert!(read < u64::from(FILLED_ROWS) * 10, "{calls} calls read {read} entries");
+    observer.close().await;
+}
+
+/// Forwards connections to the database, and counts the statements that they execute. Returns its URL.
+async fn counting_proxy(url: &str, statements: Arc<AtomicU64>) -> String {
+    let mut url = reqwest::Url::parse(url).unwrap();
+    let server = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5432));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    url.set_host(Some("127.0.0.1")).unwrap();
+    url.set_port(Some(listener.local_addr().unwrap().port())).unwrap();
+    url.set_query(Some("sslmode=disable"));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let server = TcpStream::connect(&server).await.unwrap();
+            tokio::spawn(forward(client, server, Arc::clone(&statements)));
+        }
+    });
+    url.into()
+}
+
+async fn forward(client: TcpStream, server: TcpStream, statements: Arc<AtomicU64>) -> std::io::Result<()> {
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut from_client, mut to_client) = client.into_split();
+    let (mut from_server, mut to_server) = server.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+    // Every message but the first begins with its type. The length counts itself.
+    let mut message = Vec::new();
+    loop {
+        let length = from_client.read_u32().await?;
+        message.extend(length.to_be_bytes());
+        (&mut from_client).take(u64::from(length) - 4).read_to_end(&mut message).await?;
+        to_server.write_all(&message).await?;
+        let kind = from_client.read_u8().await?;
+        // `Execute` and `Query`.
+        statements.fetch_add(u64::from(matches!(kind, b'E' | b'Q')), Ordering::Relaxed);
+        message = vec![kind];
+    }
+}

@@ -1,0 +1,76 @@
+//! Calls whose rows are damaged.
+
+use std::sync::Arc;
+
+use bowline_conformance::TestDatabase;
+use bowline_store::sql::sql;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::receiver::Receiver;
+use super::rig::{Rig, text};
+
+on_both_stores! {
+    damaged_call_affects_only_itself,
+    damaged_definition_affects_only_itself,
+}
+
+fn request(key: &str) -> Value {
+    json!({ "idempotency_key": key, "arguments": {} })
+}
+
+async fn damage(rig: &Rig, table: &str, key: &str, id: Uuid) {
+    let update = sql(format!("UPDATE {table} SET details = '{{' WHERE {key} = $1")).bind(id);
+    assert_eq!(update.change(&rig.store.engine()).await.unwrap(), 1);
+}
+
+async fn damaged_call_affects_only_itself(database: Arc<TestDatabase>) {
+    let rig = Rig::start_with(&database, |config| config.approvals.enabled = true).await;
+    let receiver = Receiver::start().await;
+    super::actions::require_review(&rig, &receiver).await;
+    let large = |key: &str| json!({ "idempotency_key": key, "arguments": { "amount": 500 } });
+    let damaged = rig.start_call("refund", large("damaged")).await;
+    let intact = rig.start_call("refund", large("intact")).await;
+    damage(&rig, "action_calls", "call_id", damaged.parse().unwrap()).await;
+
+    let read = rig.admin.get(&format!("/api/v1/calls/{damaged}")).await;
+    read.assert_error(500, "DATABASE_ERROR");
+    assert!(read.text.contains(&damaged), "{}", read.text);
+    rig.call("refund", large("damaged")).await.assert_error(500, "DATABASE_ERROR");
+
+    // Only the reconciler's pages cancel the calls of a deleted action.
+    rig.admin.delete("/api/v1/actions/refund").await.success();
+    assert_eq!(rig.finished_call(&intact).await["state"], "cancelled");
+
+    let listed = rig.admin.get("/api/v1/calls").await.success();
+    let codes: Vec<_> = listed["data"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|call| (text(&call["id"]), text(&call["error"]["code"])))
+        .collect();
+    assert_eq!(codes, [(intact, "DEFINITION_CHANGED".to_owned()), (damaged, "DAMAGED".to_owned())]);
+    assert_eq!(receiver.count(), 0);
+    rig.stop().await;
+}
+
+async fn damaged_definition_affects_only_itself(database: Arc<TestDatabase>) {
+    let rig = Rig::start(&database).await;
+    let receiver = Receiver::start().await;
+    for name in ["damaged", "intact"] {
+        rig.define_action(name, &receiver.url(), json!({})).await;
+    }
+    damage(&rig, "named_actions", "action_id", Uuid::new_v5(&rig.stream.tenant_id.uuid(), b"action/damaged"))
+        .await;
+
+    rig.call("damaged", request("1")).await.assert_error(500, "DATABASE_ERROR");
+    assert_eq!(rig.admin.get("/api/v1/actions").await.success()["data"][0]["name"], "intact");
+    let id = rig.start_call("intact", request("1")).await;
+    assert_eq!(rig.finished_call(&id).await["state"], "succeeded");
+
+    rig.admin.delete("/api/v1/actions/damaged").await.success();
+    rig.define_action("damaged", &receiver.url(), json!({})).await;
+    let id = rig.start_call("damaged", request("1")).await;
+    assert_eq!(rig.finished_call(&id).await["state"], "succeeded");
+    rig.stop().await;
+}
