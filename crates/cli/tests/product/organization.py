@@ -8,7 +8,7 @@ import uuid
 from collections import Counter
 
 from deployment import ADMIN_KEY, ROOT, check, until
-from receiver import Receiver
+from receiver import LOST, Receiver
 
 SECRET = "test-only-inbound-secret"
 JOURNAL = "626f776c-696e-8000-8000-616374696f6e"
@@ -30,6 +30,8 @@ def agent(name, module, **manifest):
 
 class Organization:
     def __init__(self, site, random):
+        #: The receivers of named actions, and the payments whose events a rewind has lost.
+        self.call_receivers, self.unrecorded = set(), Counter()
         self.site, self.random, self.id = site, random, str(uuid.UUID(int=random.getrandbits(128), version=4))
         self.contract, self.amounts = None, (4**power for power in range(26))
         #: The amounts that must be paid once. Those in `may_pay` may be; all others must never be.
@@ -119,6 +121,9 @@ class Organization:
     def audit(self):
         """After an episode: nothing is running, and funding the account pays nothing that was reported as ended."""
         self.drain()
+        for receiver in self.call_receivers:
+            keys = Counter(request.key for request in receiver.requests if request.status in (200, LOST))
+            check(receiver.deduplicates or max(keys.values(), default=0) <= 1, f"a call took effect twice: {keys}")
         if not self.contract:
             return
         # An account's transactions execute in order, so any that is left over comes before this last payment.
@@ -134,6 +139,7 @@ class Organization:
         check(self.must_pay <= set(paid), f"never paid: {self.must_pay - set(paid)}")
 
         def is_recorded():
-            return Counter(event["payload"]["args"]["amount"] for event in self.events("contract.called")) == paid
+            recorded = Counter(event["payload"]["args"]["amount"] for event in self.events("contract.called"))
+            return recorded | self.unrecorded == paid
 
         until(f"one contract.called event for each of {paid}", is_recorded, secs=30)

@@ -18,6 +18,7 @@ APPROVED = ["action.requested", "approval.started", "approval.transition", "appr
 
 
 def define(org, receiver, name="refund", path="", **more):
+    org.call_receivers.add(receiver)
     config = {"url": receiver.url + path, "headers": {"Authorization": f"Bearer {uuid.uuid4()}"}, "retry_secs": [0] * 5}
     org.api("PUT", f"actions/{name}", {**action("rest", **config), "callers": ["client:*"], **more})
 

@@ -251,8 +251,9 @@ def episode_alone_an_asynchronous_failover_halts_until_it_is_accepted(org):
     restrictions_survive(org, lambda: detach_standby(site), go_back)
     until("the chain to recover the payment", lambda: org.paid()[amount])
     org.fund(1)
-    # The payment's own record was lost with its approval, so the usual audit does not apply.
-    org.contract = None
+    # The chain has the payment, but its event was lost with its approval.
+    org.must_pay.add(amount)
+    org.unrecorded[amount] = 1
     yield
 
 
