@@ -26,17 +26,12 @@ pub(crate) struct Request {
 }
 
 impl Service {
-    /// Reads a call, with the doubt that a restore or a failover casts on it.
+    /// Reads a call, with the doubt that a restore casts on it.
     pub(crate) async fn load(&self, tenant_id: TenantId, id: Uuid) -> Result<CallRecord, CallError> {
         let found = calls::get(&self.engine, tenant_id, id).await?;
         let (mut call, evidence) = found
             .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
         call.absorb(&evidence, self.engine.continuity().unaccounted_until());
-        if let Some(saved) = &call.timeline
-            && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
-        {
-            call.uncertain_since.get_or_insert(call.updated_at);
-        }
         Ok(call)
     }
 
@@ -48,6 +43,12 @@ impl Service {
     ) -> Result<CallRecord, CallError> {
         loop {
             let mut call = self.load(tenant_id, id).await?;
+            // A failover may have lost the start of an attempt, which no event records.
+            if let Some(saved) = &call.timeline
+                && timeline(&self.engine).await?.is_some_and(|current| current.id != *saved)
+            {
+                call.uncertain_since.get_or_insert(call.updated_at);
+            }
             let Some(pending) = call.pending.take() else { return Ok(call) };
             Box::pin(self.append_pending(&mut call, pending)).await?;
             self.save(&mut call, JobChange::Keep).await?;
