@@ -95,6 +95,9 @@ impl Service {
             return self.replace(&before, call).await.map(|_| None);
         }
         let has_begun = self.has_begun(&call).await?;
+        if !has_begun && call.repeat_lost_end() {
+            return self.replace(&before, call).await.map(|_| None);
+        }
         let mut authorized = Box::pin(self.authorize(&call, has_begun)).await;
         if awaits_evidence && authorized.is_ok() && !call.is_native() && call.uncertain_since.is_none() {
             let message = "a node that has not started since the restore may know whether it was sent";

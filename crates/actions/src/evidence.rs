@@ -3,7 +3,7 @@
 //! Evidence names a call and its state, never its arguments or its result. So it can stop a call, but cannot complete one: a
 //! repeated key may come with other arguments.
 
-use bowline_causation::calls::CallState;
+use bowline_causation::calls::{CallProblem, CallState};
 use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -93,13 +93,30 @@ impl CallRecord {
                 let attempts = evidence.iter().filter_map(|one| one.sent_since);
                 self.doubt(attempts.min().unwrap_or(latest.created_at));
             }
-            // A rejection is not repeated, because the restored request is open and a person decides again.
-            if matches!(latest.state, CallState::Succeeded | CallState::Failed | CallState::Cancelled)
-                && self.lost_state != Some(CallState::Succeeded)
-            {
-                self.lost_state = Some(latest.state);
-            }
+            self.lost_state = match (self.lost_state, latest.state) {
+                (Some(CallState::Succeeded), _) | (_, CallState::Succeeded) => Some(CallState::Succeeded),
+                _ if latest.sent_since.is_some() => Some(CallState::Unknown),
+                (Some(CallState::Unknown), _) => Some(CallState::Unknown),
+                (_, CallState::Failed | CallState::Cancelled) => Some(latest.state),
+                // A rejection is not repeated, because the restored request is open and a person decides again.
+                (known, _) => known,
+            };
         }
+    }
+
+    /// Whether the row says that it had no effect, although a lost history has retried it.
+    pub(crate) fn is_refuted_failure(&self) -> bool {
+        self.state == CallState::Failed
+            && self.uncertain_since.is_some()
+            && matches!(self.lost_state, Some(CallState::Succeeded | CallState::Unknown))
+    }
+
+    /// Ends a call that failed or was cancelled in a lost history, because its caller may have acted on that. Returns whether it did.
+    pub(crate) fn repeat_lost_end(&mut self) -> bool {
+        let Some(state @ (CallState::Failed | CallState::Cancelled)) = self.lost_state else { return false };
+        let message = format!("it ended as {} in the history that a restore lost", state.as_str());
+        self.end(state, CallProblem::new("ENDED_BEFORE_RESTORE", message));
+        true
     }
 
     /// Notes that the call may have taken effect since then.
@@ -138,7 +155,9 @@ mod tests {
 
     fn dispatched(mut call: CallRecord, evidence: &[Evidence], unaccounted_secs: Option<i64>) -> CallRecord {
         call.absorb(evidence, unaccounted_secs.map(at));
-        call.dispatch(1, false, at(50));
+        if !call.repeat_lost_end() {
+            call.dispatch(1, false, at(50));
+        }
         call
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct CallRecord {
     /// The time of the latest evidence from lost histories that it reflects.
     #[serde(default)]
     pub(crate) absorbed_until: Option<Timestamp>,
-    /// How it ended in a lost history.
+    /// What became of it in a lost history.
     #[serde(default)]
     pub(crate) lost_state: Option<CallState>,
     /// The database's timeline, if a failover could lose the start of the next attempt. No event records that start.
@@ -86,27 +86,13 @@ impl CallRecord {
         self.abandon_attempt();
         if let Some(problem) = self.cancellation.clone().filter(|_| !has_begun) {
             self.end(CallState::Cancelled, problem);
-        } else if let Some(state @ (CallState::Failed | CallState::Cancelled)) = self.lost_state
-            && !has_begun
-        {
-            // Its caller was told so, and may have acted on that.
-            let message = format!("it ended as {} in the history that a restore lost", state.as_str());
-            self.end(state, CallProblem::new("ENDED_BEFORE_RESTORE", message));
         } else if self.may_send(now) {
             self.state = CallState::Running;
             self.in_flight = Some((claim, now));
             self.is_requeued = false;
             self.attempts += 1;
         } else {
-            let message = match self.lost_state {
-                Some(CallState::Succeeded) => {
-                    "a call with this ID succeeded in the history that a restore lost, so it was not sent again"
-                }
-                _ => {
-                    "it may have been sent before a crash, a timeout or a restore, and the receiver would not deduplicate it"
-                }
-            };
-            self.end(CallState::Unknown, CallProblem::new("OUTCOME_UNKNOWN", message));
+            self.end(CallState::Unknown, self.unknown_outcome());
         }
     }
 
@@ -200,12 +186,15 @@ impl CallRecord {
     /// Ends the call in `state`, or as unknown if it may have taken effect.
     pub(crate) fn end(&mut self, state: CallState, mut problem: CallProblem) {
         if state != CallState::Unknown && (self.in_flight.is_some() || self.uncertain_since.is_some()) {
-            problem.message.insert_str(
-                0,
-                "it may have been sent before a crash, a timeout or a restore, and was then stopped: ",
-            );
+            problem.message = format!("{}, and was then stopped: {}", self.doubt_message(), problem.message);
         }
         self.end_with(state, Outcome { error: Some(problem), ..Outcome::default() });
+    }
+
+    /// Why a call that may have taken effect is not sent again.
+    pub(crate) fn unknown_outcome(&self) -> CallProblem {
+        let message = format!("{}, and the receiver would not deduplicate it", self.doubt_message());
+        CallProblem::new("OUTCOME_UNKNOWN", message)
     }
 
     pub(crate) fn is_native(&self) -> bool {
@@ -214,6 +203,13 @@ impl CallRecord {
 
     pub(crate) fn is_queued(&self) -> bool {
         matches!(self.state, CallState::Waiting | CallState::Running)
+    }
+
+    fn doubt_message(&self) -> &'static str {
+        match self.lost_state {
+            Some(CallState::Succeeded) => "a call with this ID succeeded in the history that a restore lost",
+            _ => "it may have been sent before a crash, a timeout or a restore",
+        }
     }
 
     fn end_with(&mut self, state: CallState, outcome: Outcome) {

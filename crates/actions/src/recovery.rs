@@ -10,12 +10,13 @@ use bowline_store::{Engine, StoreError};
 
 use crate::service::Service;
 use crate::tables::actions::{self, CHANGES};
+use crate::tables::calls::Unsettled;
 use crate::tables::lost_calls;
 
 /// How long calls wait after a loss for nodes that have not started yet. A node that is gone never reports.
 const REPORT_WAIT_MICROS: i64 = 120_000_000;
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
-const REGISTRATION_RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Service {
     /// Compares the send log with the database.
@@ -60,7 +61,7 @@ impl Service {
         Ok(!lost_calls::have_all_reported(&self.engine, loss).await?)
     }
 
-    /// Registers this data folder and writes successes to the send log, until the node stops.
+    /// Registers this data folder, applies its evidence to failed calls, and writes successes to the send log, until the node stops.
     pub(crate) async fn maintain_send_log(&self, shutdown: Shutdown) {
         let flushing = async {
             loop {
@@ -72,10 +73,18 @@ impl Service {
         tokio::select! {
             biased;
             () = shutdown.begun() => {}
-            _ = async { tokio::join!(self.register_when_used(), flushing) } => {}
+            _ = async { tokio::join!(self.register_when_used(), Box::pin(self.settle_refuted_failures()), flushing) } => {}
         }
         self.flush_send_log().await;
         self.send_log.close();
+    }
+
+    /// Nothing dispatches a failed call, so it would otherwise keep claiming that it had no effect.
+    async fn settle_refuted_failures(&self) {
+        while self.engine.continuity().restored_at().is_some() && !self.settle_all(Unsettled::Refutable).await
+        {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
     }
 
     async fn flush_send_log(&self) {
@@ -97,7 +106,7 @@ impl Service {
                 Ok(false) => drop(changes.changed().await),
                 Err(error) => {
                     tracing::debug!(component = "actions", %error, "This node is not registered as a sender yet; retrying");
-                    tokio::time::sleep(REGISTRATION_RETRY).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
         }

@@ -78,7 +78,11 @@ impl Service {
     }
 
     /// A call with its arguments and result.
-    pub(crate) async fn describe(&self, call: CallRecord) -> Result<Call, CallError> {
+    pub(crate) async fn describe(&self, mut call: CallRecord) -> Result<Call, CallError> {
+        if call.is_refuted_failure() {
+            // The row follows in the background, but no reader may see `failed` until then.
+            call.end(CallState::Unknown, call.unknown_outcome());
+        }
         let (request, outcome) = (self.request(&call).await?, self.outcome(&call).await?);
         let result = outcome
             .response
@@ -214,10 +218,19 @@ impl Calls for Service {
             self.approval_ended(tenant_id, id).await?;
             return self.get(tenant_id, id, Duration::ZERO).await;
         }
+        if call.is_refuted_failure() {
+            let unknown = self.load_for_update(tenant_id, id).await?;
+            if unknown.clone().retry(self.now()).is_err() {
+                return self.describe(unknown).await;
+            }
+        }
         if actions::of_version(&self.engine, call.version_id).await?.is_none() {
             let advice = match call.state {
                 CallState::Unknown => {
                     "check with the receiver, and resolve it before you call with a new key"
+                }
+                CallState::Failed if call.uncertain_since.is_some() => {
+                    "it may have been retried before a restore, so check with the receiver before you call with a new key"
                 }
                 CallState::Running => "wait for its attempt to end",
                 CallState::Succeeded => "it has already succeeded",

@@ -35,7 +35,7 @@ impl Service {
         Ok(call)
     }
 
-    /// Reads a call in order to change it. Its pending event is appended first.
+    /// Reads a call in order to change it. Its pending event is appended first, and a refuted failure becomes unknown.
     pub(crate) async fn load_for_update(
         &self,
         tenant_id: TenantId,
@@ -49,8 +49,13 @@ impl Service {
             {
                 call.uncertain_since.get_or_insert(call.updated_at);
             }
-            let Some(pending) = call.pending.take() else { return Ok(call) };
-            Box::pin(self.append_pending(&mut call, pending)).await?;
+            if let Some(pending) = call.pending.take() {
+                Box::pin(self.append_pending(&mut call, pending)).await?;
+            } else if call.is_refuted_failure() {
+                call.end(CallState::Unknown, call.unknown_outcome());
+            } else {
+                return Ok(call);
+            }
             self.save(&mut call, JobChange::Keep).await?;
         }
     }

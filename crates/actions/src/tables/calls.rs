@@ -56,6 +56,8 @@ pub(crate) enum Unsettled {
     WithoutJob,
     /// The definition has changed.
     Outdated,
+    /// It has failed, and a lost history may have retried it.
+    Refutable,
 }
 
 /// A call, and the evidence about it from lost histories.
@@ -195,6 +197,7 @@ pub(crate) async fn unsettled(
         Unsettled::Pending => "has_pending = 1".to_owned(),
         Unsettled::WithoutJob => "state IN ('waiting', 'running')
             AND NOT EXISTS (SELECT 1 FROM action_jobs j WHERE j.job_id = call_id AND j.state IN ('waiting', 'running'))".to_owned(),
+        Unsettled::Refutable => "call_id IN (SELECT call_id FROM lost_calls WHERE call_id > $1) AND state = 'failed'".to_owned(),
         Unsettled::Outdated => format!(
             "call_id IN (SELECT call_id FROM action_calls WHERE {OPEN} AND version_id NOT IN (SELECT version_id FROM named_actions))"
         ),

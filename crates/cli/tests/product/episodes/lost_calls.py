@@ -117,6 +117,26 @@ def episode_alone_a_restore_repeats_no_waiting_payment(org):
     check_that_new_work_pays(org, receiver, BY_LATECOMER)
 
 
+def episode_alone_a_restored_failure_does_not_hide_its_retry(org):
+    receiver = org.receiver(deduplicates=False)
+    define(org, receiver)
+    receiver.status = 402
+    retried, declined = (ends(org, call(org, amount), "failed") for amount in (1, 2))
+    org.site.back_up()
+    receiver.status = 200
+    org.api("POST", f"calls/{retried['id']}/retry", {})
+    ends(org, retried, "succeeded")
+    org.site.restore()
+    check("succeeded in the history" in ends(org, retried, "unknown")["error"]["message"], "the success is not named")
+    until("the list of unknown calls", lambda: org.api("GET", "calls?state=unknown")["data"])
+    yield
+    check(call(org, 1)["state"] == "unknown", "a repeated key says that the call had no effect")
+    ends(org, declined, "failed")
+    org.api("POST", f"calls/{declined['id']}/retry", {})
+    ends(org, declined, "succeeded")
+    check(amounts(receiver) == [1, 2], f"paid {amounts(receiver)}")
+
+
 def episode_alone_restored_work_is_in_doubt_without_evidence(org):
     node, module = org.site.nodes[0], org.site.folder / "ticker.wasm"
     receiver, timed = queue_work(org), org.receiver(deduplicates=False)
