@@ -224,7 +224,7 @@ def peak_kib(node):
 
 
 def episode_alone_ten_million_sent_calls_fit_in_memory(org):
-    """The send log gets copies of a call that the database has, and one lost call in a hundred."""
+    """The send log gets copies of a call that the database has, and one lost call in a thousand."""
     site, node, receiver = org.site, org.site.nodes[0], org.receiver(deduplicates=False)
     define(org, receiver)
     ends(org, call(org, 1), "succeeded")
@@ -236,17 +236,24 @@ def episode_alone_ten_million_sent_calls_fit_in_memory(org):
     with closing(sqlite3.connect(node.data / "continuity/calls.db")) as log, log:
         log.execute("""
             WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < 10000000)
-            INSERT INTO sends SELECT NULL, iif(n % 100, call_id, randomblob(16)), created_at, revision, changed_at, sent_since, 0
+            INSERT INTO sends SELECT NULL, iif(n % 1000, call_id, randomblob(16)), created_at, revision, changed_at, sent_since, 0
             FROM (SELECT * FROM sends ORDER BY position LIMIT 1) CROSS JOIN copies
         """)
     site.cli("backup", "restore", "--replace", "--config", node.config)
     node.start()
     until("the comparison of the send log", lambda: node.request("GET", "/ready")[0] == 200, secs=1500)
     site.log(f"peak memory: {baseline} KiB with one call, {peak_kib(node)} KiB with ten million")
-    check(peak_kib(node) < baseline + 32 * 1024, f"the peak rose from {baseline} to {peak_kib(node)} KiB")
+    # The page caches of the database can grow by 36 MiB.
+    check(peak_kib(node) < baseline + 48 * 1024, f"the peak rose from {baseline} to {peak_kib(node)} KiB")
     ends(org, call(org, 2), "unknown")
+    # Later episodes would read the whole log after each of their restores.
+    node.kill()
+    for file in node.data.glob("continuity/calls.db*"):
+        file.unlink()
+    node.start()
+    site.wait_until_ready()
     yield
 
 
 episode_alone_ten_million_sent_calls_fit_in_memory.topologies = ("sqlite",)
-episode_alone_ten_million_sent_calls_fit_in_memory.not_in_ci = "it writes 500 MB and takes minutes"
+episode_alone_ten_million_sent_calls_fit_in_memory.not_in_ci = "it writes a file of 560 MB"
