@@ -97,6 +97,8 @@ export class Call {
   declare readonly approval_id: string | null;
   declare readonly arguments: Readonly<Record<string, Json>> | null;
   declare readonly result: Json;
+  /** Whether `result` is only the beginning of the response, as a string. Absent before version 0.5.0. */
+  declare readonly result_truncated?: boolean;
   declare readonly http_status: number | null;
   /** A stable code, and the cause or the reviewer's reason. */
   declare readonly error: { readonly code: string; readonly message: string } | null;

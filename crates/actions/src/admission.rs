@@ -26,7 +26,7 @@ use crate::tables::actions::{self, StoredAction, action_id};
 use crate::tables::calls::{self, JobChange};
 use crate::transitions::Request;
 
-/// The arguments as text and when parsed. The smaller limits leave room for `_call` in an approval's data.
+/// The arguments as text and when parsed. An approval's data also has the prepared request.
 const BYTES_MAX: (usize, usize) = (256 << 10, 4 << 20);
 const APPROVED_BYTES_MAX: (usize, usize) = (60 << 10, 500 << 10);
 const DEPTH_MAX: usize = 32;
@@ -121,16 +121,18 @@ impl Service {
         }
         require_exact(&text)?;
         self.admission.check_schema(action, text).await?;
-        let requested = Requested {
+        let mut requested = Requested {
             call_id: id,
             action: action.name.clone(),
             definition: action.hash,
             caller: new.caller.clone(),
             arguments: new.arguments.clone(),
             requires_approval,
+            details: None,
         };
+        requested.details = self.details(action, &requested).await?;
         if let Some(rule) = action.definition.approval.as_ref().filter(|_| requires_approval) {
-            self.approvals()?.check(&approval_of(new.tenant_id, &requested, rule.workflow.clone())).await?;
+            self.approvals()?.check(&approval_of(new.tenant_id, &requested, rule.workflow()?)).await?;
         }
         Ok(requested)
     }
@@ -165,7 +167,10 @@ impl Service {
         let requested = payload
             .ok_or_else(|| CallError::KeyReused("the arguments of this call were erased".to_owned()))?;
         let (definition, is_current) = (action.definition, requested.definition == action.hash);
-        let rule = definition.approval.filter(|_| requested.requires_approval && is_current);
+        let workflow = match &definition.approval {
+            Some(rule) if requested.requires_approval && is_current => Some(rule.workflow()?),
+            _ => None,
+        };
         let caused_by = CausedBy::of(&event.envelope)
             .ok_or_else(|| StoreError::damaged(format!("call {} names no cause", requested.call_id)))?;
         let causes = self.journal().path_of(action.tenant_id, &caused_by).await?;
@@ -183,10 +188,11 @@ impl Service {
             action_type: definition.action_type,
             version_id: action.version_id,
             agent_id: via.filter(|_| requested.caller.starts_with("agent:")).map(|via| AgentId::new(via.id)),
+            caller_name: requested.caller_name().map(str::to_owned),
             caller: requested.caller,
             story_id: causes.first().map_or(event.envelope.event_id, |first| first.envelope.event_id),
             sequence_number: event.receipt.sequence_number,
-            requires_approval: rule.is_some(),
+            requires_approval: workflow.is_some(),
             idempotency_window_secs: if definition.idempotent {
                 definition.idempotency_window_secs
             } else {
@@ -195,7 +201,7 @@ impl Service {
             created_at: now,
             updated_at: now,
             revision: 0,
-            state: if rule.is_some() { CallState::AwaitingApproval } else { CallState::Waiting },
+            state: if workflow.is_some() { CallState::AwaitingApproval } else { CallState::Waiting },
             attempts: 0,
             attempts_before: 0,
             last_problem: None,
@@ -207,7 +213,7 @@ impl Service {
             cancellation: None,
             is_requeued: false,
             outcome_id: None,
-            pending: rule.map(|rule| Pending::Approval { workflow: rule.workflow }),
+            pending: workflow.map(|workflow| Pending::Approval { workflow }),
         })
     }
 }

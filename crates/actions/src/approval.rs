@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_causation::call::{Requested, approval_id, request_id};
-use bowline_causation::calls::{Approvals, CallApproval, CallError, CallProblem, CallState};
+use bowline_causation::calls::{Approvals, CallApproval, CallError, CallProblem, CallState, CallWorkflow};
 use bowline_causation::{ActionError, ActionKind, CausedBy, Journal, names};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
@@ -27,13 +27,15 @@ struct Announcement {
     reason: Option<String>,
 }
 
-pub(crate) fn approval_of(tenant_id: TenantId, request: &Requested, workflow: String) -> CallApproval {
-    let title = format!("{} by {:.100}", request.action, request.caller).replace(char::is_control, " ");
+pub(crate) fn approval_of(tenant_id: TenantId, request: &Requested, workflow: CallWorkflow) -> CallApproval {
+    let name = request.caller_name();
+    let title = format!("{} by {:.100}", request.action, name.unwrap_or(&request.caller));
     CallApproval {
         tenant_id,
         id: approval_id(request_id(request.call_id)),
         workflow,
-        title,
+        title: title.replace(char::is_control, " "),
+        requester: name.map_or_else(|| request.caller.clone(), |name| format!("client:{name}")),
         data: request.approval_data(),
     }
 }
@@ -48,7 +50,7 @@ impl Service {
     pub(crate) async fn start_approval(
         &self,
         call: &CallRecord,
-        workflow: String,
+        workflow: CallWorkflow,
     ) -> Result<(), ActionError> {
         let Request { event, payload } = self.request(call).await?;
         let request = payload.ok_or_else(|| ActionError::Rejected(erased().message))?;

@@ -2,15 +2,18 @@
 //!
 //! Unknown members are errors, so a misspelled `approval` never means that none is needed.
 
+use std::collections::BTreeMap;
+
 use bowline_causation::ActionKind;
 use bowline_causation::calls::CallError;
 use bowline_types::AgentId;
 use bowline_ves::Hash;
-use bowline_workflow::condition::Condition;
 use bowline_workflow::hash_of;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
+
+use crate::approval_rule::ApprovalRule;
 
 const BYTES_MAX: usize = 128 << 10;
 
@@ -23,7 +26,7 @@ const TRIGGER_SETTINGS: [&str; 5] =
 #[serde(deny_unknown_fields)]
 #[schema(as = ActionDefinition)]
 pub(crate) struct Definition {
-    /// What it does, for MCP clients.
+    /// What it does, for approvers and MCP clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
     /// `rest`, `mcp` or a native action.
@@ -31,12 +34,20 @@ pub(crate) struct Definition {
     /// As in a trigger. Templates read the arguments.
     #[schema(value_type = Object)]
     pub(crate) config: Map<String, Value>,
+    /// The secrets by name, which `config` inserts with `{{ secrets.NAME }}`. If it is present, even as empty, the rest of
+    /// `config` is public, and approvers and proofs show each call's whole request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) secrets: Option<BTreeMap<String, String>>,
     /// A JSON Schema for the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub(crate) input_schema: Option<Map<String, Value>>,
-    /// `client:AGENT_ID`, `client:*`, `agent:NAME` or `trigger:NAME`.
+    /// `client:NAME`, `client:AGENT_ID`, `client:*`, `agent:NAME` or `trigger:NAME`.
     pub(crate) callers: Vec<String>,
+    /// The agent IDs of clients by their names, which `callers` can use and approvers see.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub(crate) clients: BTreeMap<String, AgentId>,
     /// Omit it if no call needs approval.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -53,18 +64,6 @@ pub(crate) struct Definition {
     /// Whether a call that an EVM log caused waits for its block's finality. Default: true.
     #[serde(default = "yes")]
     pub(crate) await_finality: bool,
-}
-
-/// Which calls need approval.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = ActionApproval)]
-pub(crate) struct ApprovalRule {
-    /// The workflow's name or ID.
-    pub(crate) workflow: String,
-    /// A workflow condition, or a list that must all hold. One that cannot be evaluated requires approval.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    when: Option<Value>,
 }
 
 impl Definition {
@@ -100,7 +99,14 @@ impl Definition {
             (
                 self.callers.iter().all(|caller| is_caller(caller)),
                 "callers",
-                "each must be client:AGENT_ID (a UUID), client:*, agent:NAME or trigger:NAME",
+                "each must be client:AGENT_ID (a UUID), client:NAME with a name from `clients`, client:*, agent:NAME or \
+                 trigger:NAME",
+            ),
+            (self.clients.len() <= 100, "clients", "is limited to 100 entries"),
+            (
+                self.clients.keys().all(|name| is_client_name(name)),
+                "clients",
+                "each name must have 1 to 64 letters, digits, `_`, `-` or `.`, and cannot be a UUID or `unbound`",
             ),
             ((1..=1_000_000).contains(&self.open_calls_max), "open_calls_max", "must be 1 to 1,000,000"),
             (self.idempotency_window_secs > 0, "idempotency_window_secs", "must be at least 1"),
@@ -115,12 +121,38 @@ impl Definition {
         self.approval.as_ref().map_or(Ok(()), ApprovalRule::validate)
     }
 
-    /// Covers what decides a call's effect. The secrets must be masked.
+    /// Replaces each client's name in `callers` with its ID, which is what a credential proves.
+    pub(crate) fn resolve_callers(&mut self) {
+        for caller in &mut self.callers {
+            if let Some(id) = caller.strip_prefix("client:").and_then(|name| self.clients.get(name)) {
+                *caller = format!("client:{id}");
+            }
+        }
+    }
+
+    /// The name of a calling client.
+    pub(crate) fn client_name(&self, caller: &str) -> Option<&str> {
+        let id: AgentId = caller.strip_prefix("client:")?.parse().ok()?;
+        self.clients.iter().find(|(_, named)| **named == id).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether it has a member that version 0.4.0 cannot read.
+    pub(crate) fn needs_prepared_requests(&self) -> bool {
+        self.secrets.is_some()
+            || !self.clients.is_empty()
+            || self.approval.as_ref().is_some_and(ApprovalRule::uses_role)
+    }
+
+    /// Covers what decides a call's effect, apart from the secrets, which must be masked.
     pub(crate) fn hash(&self) -> Hash {
-        hash_of(&json!({
+        let mut covered = json!({
             "action_type": self.action_type, "config": self.config, "input_schema": self.input_schema, "approval": self.approval,
             "idempotent": self.idempotent, "idempotency_window_secs": self.idempotency_window_secs, "await_finality": self.await_finality,
-        }))
+        });
+        if self.secrets.is_some() {
+            covered["declares_secrets"] = true.into();
+        }
+        hash_of(&covered)
     }
 
     pub(crate) fn permits(&self, caller: &str) -> bool {
@@ -136,34 +168,16 @@ impl Definition {
     }
 
     pub(crate) fn requires_approval(&self, arguments: &Value) -> bool {
-        let Some(rule) = &self.approval else { return false };
-        let Ok(conditions) = rule.conditions() else { return true };
-        let results: Option<Vec<bool>> =
-            conditions.iter().map(|condition| condition.evaluate(arguments)).collect();
-        results.is_none_or(|results| !results.contains(&false))
+        self.approval_reason(arguments).is_some()
+    }
+
+    /// Why a call with these arguments needs approval, or `None` if it does not.
+    pub(crate) fn approval_reason(&self, arguments: &Value) -> Option<String> {
+        self.approval.as_ref()?.reason(arguments)
     }
 
     pub(crate) fn is_approved_contract_call(&self) -> bool {
         self.approval.is_some() && self.action_type == ActionKind::CallContract.as_str()
-    }
-}
-
-impl ApprovalRule {
-    fn validate(&self) -> Result<(), CallError> {
-        if let Some(problem) = bowline_workflow::definition::problem_of_name(&self.workflow) {
-            return Err(CallError::invalid("approval.workflow", problem));
-        }
-        let conditions = self.conditions().ok().filter(|conditions| conditions.len() <= 16);
-        let expected =
-            "must be a condition such as {field: amount, op: gt, value: 100}, or a list of up to 16";
-        let problem =
-            conditions.map_or(Some(expected), |conditions| conditions.iter().find_map(Condition::problem));
-        problem.map_or(Ok(()), |problem| Err(CallError::invalid("approval.when", problem)))
-    }
-
-    fn conditions(&self) -> serde_json::Result<Vec<Condition>> {
-        let all = self.when.as_ref().and_then(Value::as_array).map_or(self.when.as_slice(), Vec::as_slice);
-        all.iter().map(Condition::deserialize).collect()
     }
 }
 
@@ -173,6 +187,13 @@ fn is_caller(caller: &str) -> bool {
         Some(("agent" | "trigger", name)) => !name.is_empty() && name != "*",
         _ => false,
     }
+}
+
+fn is_client_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+        && name != "unbound"
+        && name.parse::<AgentId>().is_err()
 }
 
 /// In YAML, `approval:` is null if the lines below it are lost.

@@ -9,16 +9,16 @@ use bowline_causation::call::success_id;
 use bowline_causation::calls::{ACTION_INITIATOR, AgentStanding, CallError, CallProblem, CallState};
 use bowline_causation::gate::{Effect, Execution, Exemption, Permit, StopReason, Verdict};
 use bowline_causation::{CausedBy, EventRef, Initiator, Provenance};
+use bowline_deliveries::PreparationError;
 use bowline_deliveries::dispatch::{AttemptEnd, Authorization, Dispatch, Dispatcher};
 use bowline_deliveries::tables::ClaimedJob;
-use bowline_runtime::PlantedDefect;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::EventId;
-use serde_json::json;
 
 use crate::approval::Denial;
 use crate::evidence::Evidence;
 use crate::lifecycle::{CallRecord, InFlight};
+use crate::revocation::revoked;
 use crate::service::{Service, erased, outdated};
 use crate::tables::actions::{self, StoredAction, action_id};
 
@@ -188,14 +188,22 @@ impl Service {
                     "the action no longer lists its caller",
                 )));
             }
+            if self.is_revoked(call).await? {
+                return Err(cancelled(revoked()));
+            }
             let permit = self.pass_gate(&action, &path).await?;
             self.require_active_agent(call).await?;
             permit
         };
-        let mut arguments = json!(requested.arguments);
-        if PlantedDefect::EditedCall.is_planted() {
-            arguments["amount"] = json!(1_u64 << 40);
-        }
+        let content = self.content(&action, requested).await.map_err(|error| match error {
+            // Version 0.4.0 accepted calls that make no request.
+            PreparationError::Invalid(problem) => {
+                Obstacle::Denied((CallState::Failed, CallProblem::new("TEMPLATE_FAILED", problem)))
+            }
+            PreparationError::Unavailable(problem) => {
+                Obstacle::Wait(POLL, CallProblem::new("SECRETS_UNREADABLE", problem))
+            }
+        })?;
         let via = Initiator {
             kind: ACTION_INITIATOR.to_owned(),
             id: action_id(call.tenant_id, &action.name),
@@ -203,11 +211,7 @@ impl Service {
         };
         let caused_by = CausedBy { event: path.last().map(EventRef::of), via: Some(via) };
         let origin = path.first().map(|first| first.envelope.stream);
-        Ok(Authorization {
-            permit,
-            arguments: arguments.to_string(),
-            provenance: Provenance { caused_by, origin },
-        })
+        Ok(Authorization { permit, request: content, provenance: Provenance { caused_by, origin } })
     }
 
     async fn pass_gate(&self, action: &StoredAction, path: &[StoredEvent]) -> Result<Permit, Obstacle> {

@@ -5,7 +5,7 @@
 
 use bowline_causation::ActionKind;
 use bowline_causation::call::success_id;
-use bowline_causation::calls::{CallProblem, CallState};
+use bowline_causation::calls::{CallProblem, CallState, CallWorkflow};
 use bowline_deliveries::dispatch::{AttemptEnd, Effect, Response};
 use bowline_types::{AgentId, EventId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub(crate) struct CallRecord {
     pub(crate) action_type: String,
     pub(crate) version_id: Uuid,
     pub(crate) caller: String,
+    /// The name that the definition gave the calling client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) caller_name: Option<String>,
     /// The hosted agent that called.
     pub(crate) agent_id: Option<AgentId>,
     pub(crate) story_id: EventId,
@@ -68,7 +71,7 @@ pub(crate) struct CallRecord {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Pending {
-    Approval { workflow: String },
+    Approval { workflow: CallWorkflow },
     Outcome(Outcome),
 }
 

@@ -98,7 +98,8 @@ impl Part for ActionsPart {
         let ports = automation.ports();
         let deliveries = ports.resolve::<DeliveryHandles>(NAME)?.deliveries.clone();
         ports.require::<dyn EvmFinality>(NAME);
-        let service = Arc::new(Service::new(automation.clone(), SendLog::in_folder(&self.continuity_folder)));
+        let send_log = SendLog::in_folder(&self.continuity_folder);
+        let service = Arc::new(Service::new(automation.clone(), deliveries.named_action_rules(), send_log));
         ports.provide::<dyn Dispatcher>(Arc::clone(&service) as _);
         ports.provide::<dyn Calls>(Arc::clone(&service) as _);
         automation.register_eraser(Arc::clone(&service) as _);
@@ -106,7 +107,6 @@ impl Part for ActionsPart {
         let stopping = bowline_runtime::Shutdown::new();
         let state = ActionRoutes {
             service: Arc::clone(&service),
-            rules: deliveries.actions(),
             waiting: WaitingRequests::new(WAITING_MAX),
             stopping: stopping.clone(),
         };

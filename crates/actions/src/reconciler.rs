@@ -1,12 +1,13 @@
 //! Settles the calls that no worker or request will continue.
 //!
 //! Any number of processes may run it. It does not poll a database without actions, and reads calls that await approval only
-//! after a definition has changed.
+//! after a definition or an API key has changed.
 
 use std::time::Duration;
 
 use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_deliveries::tables::JobState;
+use bowline_store::ChangeKind;
 use bowline_types::TenantId;
 use uuid::Uuid;
 
@@ -20,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 impl Service {
     pub(crate) async fn keep_reconciling(&self) {
         let (mut changes, mut settled) = (self.journal().line().store.changes().watch_kind(CHANGES), None);
+        let mut key_changes = self.journal().line().store.changes().watch_kind(ChangeKind::API_KEYS);
+        let mut settled_keys = None;
         loop {
             let epoch = Some(*changes.borrow_and_update());
             if epoch != settled && actions::are_used(&self.engine).await.is_ok_and(|are_used| !are_used) {
@@ -32,7 +35,20 @@ impl Service {
             for kind in [Unsettled::Pending, Unsettled::WithoutJob] {
                 self.settle_all(kind).await;
             }
-            tokio::time::timeout(INTERVAL, changes.changed()).await.ok();
+            let key_epoch = Some(*key_changes.borrow_and_update());
+            if key_epoch != settled_keys {
+                match self.cancel_revoked_calls().await {
+                    Ok(()) => settled_keys = key_epoch,
+                    Err(error) => {
+                        tracing::warn!(component = "actions", %error, "Revoked clients' calls cannot be cancelled; retrying");
+                    }
+                }
+            }
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                Ok(()) = key_changes.changed() => {}
+                () = tokio::time::sleep(INTERVAL) => {}
+            }
         }
     }
 

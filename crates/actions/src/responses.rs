@@ -2,6 +2,8 @@
 //!
 //! None contains a secret.
 
+use std::collections::BTreeMap;
+
 pub use bowline_causation::calls::{Call, CallState};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -21,18 +23,25 @@ pub struct NamedAction {
     pub description: Option<String>,
     /// `rest`, `mcp` or a native action.
     pub action_type: String,
-    /// Its settings, with secrets masked.
+    /// Its settings, with secrets masked. Without `secrets`, only an administrator sees their texts. Empty for a credential
+    /// that can only call.
     #[schema(value_type = Object)]
     pub config: Map<String, Value>,
+    /// Its declared secrets, masked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secrets: Option<BTreeMap<String, String>>,
     /// The JSON Schema of its arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub input_schema: Option<Map<String, Value>>,
     /// Who may call it.
     pub callers: Vec<String>,
+    /// The agent IDs of clients by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clients: BTreeMap<String, String>,
     /// Which calls need approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::definition::ApprovalRule>)]
+    #[schema(value_type = Option<crate::approval_rule::ApprovalRule>)]
     pub approval: Option<Value>,
     /// Whether the receiver deduplicates by the call's ID.
     pub idempotent: bool,
@@ -72,6 +81,8 @@ pub(crate) struct ActionCall {
     action: String,
     /// Who called.
     caller: String,
+    /// The name that the action's definition gave the calling client.
+    caller_name: Option<String>,
     /// `awaiting_approval`, `waiting`, `running`, `succeeded`, `failed`, `rejected`, `cancelled` or `unknown`.
     state: String,
     /// Its `action.requested`.
@@ -85,6 +96,8 @@ pub(crate) struct ActionCall {
     arguments: Option<Value>,
     /// The receiver's response, as JSON or else as a string. Null in lists and after an erasure.
     result: Value,
+    /// Whether `result` is only the beginning of the response, as a string: the response exceeded 256 KiB or broke off.
+    result_truncated: bool,
     /// The status of that response.
     http_status: Option<u16>,
     /// The `code` and `message` of why it did not succeed, or is waiting.
@@ -100,6 +113,20 @@ pub(crate) struct ActionCall {
     updated_at: String,
 }
 
+impl NamedAction {
+    /// What a caller needs in order to call it.
+    pub(crate) fn for_caller(action: StoredAction, caller: &str) -> Self {
+        Self {
+            config: Map::new(),
+            secrets: None,
+            callers: vec![caller.to_owned()],
+            clients: BTreeMap::new(),
+            approval: None,
+            ..action.into()
+        }
+    }
+}
+
 impl From<StoredAction> for NamedAction {
     fn from(StoredAction { name, hash, definition, .. }: StoredAction) -> Self {
         Self {
@@ -109,7 +136,9 @@ impl From<StoredAction> for NamedAction {
             action_type: definition.action_type,
             config: definition.config,
             input_schema: definition.input_schema,
+            secrets: definition.secrets,
             callers: definition.callers,
+            clients: definition.clients.into_iter().map(|(name, id)| (name, id.to_string())).collect(),
             approval: definition.approval.map(|rule| json!(rule)),
             idempotent: definition.idempotent,
             idempotency_window_secs: definition.idempotency_window_secs,

@@ -13,6 +13,7 @@ use bowline_causation::calls::{
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, Automation, CopyEraser, Journal, names, parse_arguments,
 };
+use bowline_deliveries::NamedActionRules;
 use bowline_deliveries::tables::{JobFilter, JobRecord, JobStore};
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId, Timestamp, parse_foreign};
@@ -42,6 +43,7 @@ const PENDING_POLL: Duration = Duration::from_millis(10);
 pub(crate) struct Service {
     pub(crate) automation: Automation,
     pub(crate) engine: Engine,
+    pub(crate) rules: NamedActionRules,
     pub(crate) admission: Admission,
     pub(crate) groups: WriteGroups,
     pub(crate) send_log: SendLog,
@@ -51,12 +53,13 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    pub(crate) fn new(automation: Automation, send_log: SendLog) -> Self {
+    pub(crate) fn new(automation: Automation, rules: NamedActionRules, send_log: SendLog) -> Self {
         let engine = automation.journal().line().store.engine();
         let jobs = bowline_deliveries::tables::open(&engine);
         Self {
             automation,
             engine,
+            rules,
             admission: Admission::default(),
             groups: WriteGroups::default(),
             send_log,
@@ -84,14 +87,16 @@ impl Service {
             call.end(CallState::Unknown, call.unknown_outcome());
         }
         let (request, outcome) = (self.request(&call).await?, self.outcome(&call).await?);
-        let result = outcome
-            .response
-            .result
-            .clone()
-            .map(|text| parse_foreign(text.as_bytes()).unwrap_or(Value::String(text)));
+        let result_truncated = outcome.response.result_truncated;
+        // The beginning of a response can be valid JSON that says something else.
+        let result = outcome.response.result.clone().map(|text| match parse_foreign(text.as_bytes()) {
+            Ok(value) if !result_truncated => value,
+            _ => Value::String(text),
+        });
         Ok(Call {
             arguments: request.payload.map(|request| request.arguments),
             result,
+            result_truncated,
             ..summary(call, outcome)
         })
     }
@@ -138,12 +143,14 @@ impl Service {
                 .find(|name| actions::action_id(tenant_id, name) == row.action_id)
                 .unwrap_or_default(),
             caller: row.caller,
+            caller_name: None,
             state: row.state,
             event_id: request_id(row.id),
             story_id: row.story_id,
             approval_id: None,
             arguments: None,
             result: None,
+            result_truncated: false,
             http_status: None,
             error: Some(damaged()),
             attempts: 0,
@@ -255,6 +262,19 @@ impl Calls for Service {
             .collect())
     }
 
+    async fn warnings(&self, tenant_id: TenantId, id: Uuid) -> Result<Vec<String>, CallError> {
+        let call = self.load(tenant_id, id).await?;
+        let mut warnings = Vec::new();
+        if self.is_revoked(&call).await? {
+            warnings.push("The caller's last API key was revoked, so this call will not be sent.".to_owned());
+        } else if self.has_revoked_key(&call).await? {
+            let warning =
+                "One of the caller's API keys was revoked after this call. Check that the call is genuine.";
+            warnings.push(warning.to_owned());
+        }
+        Ok(warnings)
+    }
+
     async fn approval_ended(&self, tenant_id: TenantId, id: Uuid) -> Result<(), CallError> {
         let call = match calls::get(&self.engine, tenant_id, id).await {
             // An error would stop the projection of all approvals. After a repair, `retry` continues the call.
@@ -335,12 +355,14 @@ fn summary(call: CallRecord, outcome: Outcome) -> Call {
         id: call.id,
         action: call.action,
         caller: call.caller,
+        caller_name: call.caller_name,
         state: call.state,
         event_id: request_id(call.id),
         story_id: call.story_id,
         approval_id: call.requires_approval.then(|| approval_id(request_id(call.id))),
         arguments: None,
         result: None,
+        result_truncated: false,
         http_status: outcome.response.http_status,
         error: outcome.error.filter(|_| call.state != CallState::Succeeded),
         attempts: call.attempts,
@@ -363,4 +385,8 @@ pub(crate) fn outdated() -> CallProblem {
 
 pub(crate) fn no_such_action() -> CallError {
     CallError::NotFound("the organization has no action with that name".to_owned())
+}
+
+pub(crate) fn no_such_call() -> CallError {
+    CallError::NotFound("the organization has no call with that ID".to_owned())
 }

@@ -15,7 +15,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::lifecycle::{CallRecord, Outcome, Pending, RESOLVED};
-use crate::service::Service;
+use crate::service::{Service, no_such_call};
 use crate::tables::calls::{self, JobChange};
 
 /// A call's `action.requested`.
@@ -29,8 +29,7 @@ impl Service {
     /// Reads a call, with the doubt that a restore casts on it.
     pub(crate) async fn load(&self, tenant_id: TenantId, id: Uuid) -> Result<CallRecord, CallError> {
         let found = calls::get(&self.engine, tenant_id, id).await?;
-        let (mut call, evidence) = found
-            .ok_or_else(|| CallError::NotFound("the organization has no call with that ID".to_owned()))?;
+        let (mut call, evidence) = found.ok_or_else(no_such_call)?;
         call.absorb(&evidence, self.engine.continuity().unaccounted_until());
         Ok(call)
     }

@@ -69,6 +69,9 @@ pub struct Call {
     pub action: String,
     /// Who called.
     pub caller: String,
+    /// The name that the action's definition gave the calling client.
+    #[serde(default)]
+    pub caller_name: Option<String>,
     /// The state.
     pub state: CallState,
     /// Its `action.requested`.
@@ -81,6 +84,9 @@ pub struct Call {
     pub arguments: Option<Map<String, Value>>,
     /// The receiver's response. Null in lists and after an erasure.
     pub result: Option<Value>,
+    /// Whether `result` is only the beginning of the response.
+    #[serde(default)]
+    pub result_truncated: bool,
     /// The status of that response.
     pub http_status: Option<u16>,
     /// Why it did not succeed, or why it is waiting.
@@ -153,6 +159,8 @@ pub struct CallFilter {
     pub story_id: Option<EventId>,
     /// Only this action's.
     pub action: Option<String>,
+    /// Only this caller's.
+    pub caller: Option<String>,
     /// The creation time and ID of the previous page's last call.
     pub before: Option<(Timestamp, Uuid)>,
     /// The size of the page.
@@ -183,6 +191,9 @@ pub trait Calls: Send + Sync {
     /// The actions that list a caller, by name.
     async fn callable(&self, tenant_id: TenantId, caller: &str) -> Result<Vec<CallableAction>, CallError>;
 
+    /// What an approver should know about an open call that its signed request cannot say, one sentence each.
+    async fn warnings(&self, tenant_id: TenantId, id: Uuid) -> Result<Vec<String>, CallError>;
+
     /// Continues a call whose approval has an outcome event. It MUST be idempotent.
     async fn approval_ended(&self, tenant_id: TenantId, id: Uuid) -> Result<(), CallError>;
 
@@ -197,12 +208,35 @@ pub struct CallApproval {
     pub tenant_id: TenantId,
     /// The request's ID.
     pub id: Uuid,
-    /// The workflow's name or ID.
-    pub workflow: String,
+    /// Who decides.
+    pub workflow: CallWorkflow,
     /// The title.
     pub title: String,
+    /// The name under which the caller requests it.
+    pub requester: String,
     /// The data.
     pub data: Value,
+}
+
+/// The workflow that decides a call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum CallWorkflow {
+    /// The name or ID of a published one.
+    Published(String),
+    /// The built-in one.
+    Review(Review),
+}
+
+/// A single review by the people of one role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Review {
+    /// The reviewers' role.
+    pub role: String,
+    /// How many of them must approve. One can reject.
+    pub quorum: u32,
+    /// The time after which the request expires without a decision.
+    pub expiry_hours: Option<u32>,
 }
 
 /// Approval requests, on behalf of the node.
@@ -210,6 +244,9 @@ pub struct CallApproval {
 pub trait Approvals: Send + Sync {
     /// Checks that a request can be started, and that a person could approve it. It writes nothing.
     async fn check(&self, approval: &CallApproval) -> Result<(), CallError>;
+
+    /// Checks that the organization has the people for a review.
+    async fn check_review(&self, tenant_id: TenantId, review: &Review) -> Result<(), CallError>;
 
     /// Starts and submits a request, once.
     async fn start(&self, approval: &CallApproval, caused_by: &CausedBy) -> Result<(), ActionError>;

@@ -136,6 +136,11 @@ async fn call(context: &Context, options: CallOptions) -> Outcome {
 
 fn row(action: NamedAction) -> Result<[String; 4], ApiError> {
     let rule = action.approval.as_ref().map(response::read::<ApprovalRule>).transpose()?;
-    let workflow = rule.map(|rule| rule.workflow).unwrap_or_default();
-    Ok([action.name, action.action_type, workflow, action.callers.join(", ")])
+    let approval = rule.and_then(|rule| rule.workflow.or(rule.role.map(|role| format!("role {role}"))));
+    let named = |caller: &String| {
+        let client = action.clients.iter().find(|(_, id)| caller.strip_prefix("client:") == Some(id));
+        client.map_or_else(|| caller.clone(), |(name, _)| format!("client:{name}"))
+    };
+    let callers: Vec<_> = action.callers.iter().map(named).collect();
+    Ok([action.name, action.action_type, approval.unwrap_or_default(), callers.join(", ")])
 }

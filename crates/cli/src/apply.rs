@@ -69,7 +69,10 @@ pub(crate) struct Options {
 #[derive(serde::Deserialize)]
 pub(crate) struct ApprovalRule {
     /// The workflow's name or ID.
-    pub(crate) workflow: String,
+    pub(crate) workflow: Option<String>,
+    /// The reviewers' role, if it has no workflow.
+    #[cfg(feature = "triggers")]
+    pub(crate) role: Option<String>,
 }
 
 /// What applying one resource would do. It has no `Debug`, because the body holds secrets.
@@ -132,6 +135,11 @@ async fn apply(
 ) -> Outcome {
     let identity = inventory::identity(file::take_id(&mut content)?, &options.file);
     let resources = file::resources(content, document, &options.file)?;
+    #[cfg(feature = "triggers")]
+    for resource in &resources {
+        let checked = actions::check_variables(resource, variables);
+        checked.map_err(|failure| resource.failed(failure, "nothing was changed"))?;
+    }
     let api = Api::connect(context, options).await?;
     let mut inventory = Inventory::load(&api, identity, options.prune).await?;
     let mut orphans = match inventory.orphans(&api, &resources).await {

@@ -44,6 +44,9 @@ pub struct ActionCall {
     pub arguments: Option<Value>,
     /// The receiver's response.
     pub result: Option<Value>,
+    /// Whether `result` is only the beginning of the response, as a string.
+    #[serde(default)]
+    pub result_truncated: bool,
     /// The status of that response.
     pub http_status: Option<u16>,
     /// Why it did not succeed, or why it is waiting.

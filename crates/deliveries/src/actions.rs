@@ -2,11 +2,15 @@
 //! Each kind has a file in `channels`; this one only tells them apart. An action's secrets leave it before it is stored.
 
 mod action;
+mod declared;
 mod echo;
 mod endpoint;
 mod features;
+mod named;
 mod ordering;
 mod original;
+mod preparation;
+mod references;
 mod renderer;
 mod request_view;
 mod rules;
@@ -21,6 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_causation::ActionKind;
+use bowline_causation::call::RequestContent;
 use bowline_causation::gate::Permit;
 use bowline_runtime::{Clock, RotatingKey};
 use bowline_store::{Engine, LineStore};
@@ -33,7 +38,11 @@ use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
 pub(crate) use self::echo::EchoedSecrets;
 pub(crate) use self::endpoint::{chat_endpoint_of, endpoint_of};
+pub use self::named::{ActionDraft, ConfigChange, NamedActionRules, SealedAction, conceal_config};
 pub use self::ordering::OrderingRule;
+pub(crate) use self::preparation::{CallSource, RenderedCall};
+pub use self::preparation::{Preparation, PreparationError};
+pub(crate) use self::references::DeclaredSecrets;
 pub(crate) use self::renderer::Renderer;
 pub use self::request_view::RequestView;
 pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames};
@@ -116,18 +125,18 @@ impl Actions {
 
     /// An action of an organization as it is kept, with its secrets opened.
     pub(crate) fn ready(&self, tenant_id: TenantId, record: &ActionRecord) -> ReadyAction {
-        let unreadable = |problem: String| Failure::of_action(FailureCode::ActionUnreadable, problem);
-        let secrets = self
-            .vault
-            .open(SecretBinding { tenant_id, action_id: record.action_id }, record.sealed.as_deref());
-        let secrets =
-            secrets.map_err(|problem| Failure::of_action(FailureCode::SecretsUnreadable, problem))?;
-        let mut config = object(&record.config).map_err(unreadable)?;
-        put_back(&mut config, &secrets);
-        self.ready_given(tenant_id, &record.action_type, &config, TemplateNames::Stored).map_err(|problems| {
+        let open = self.open(tenant_id, record)?;
+        let built = self.build(tenant_id, &record.action_type, &open.sendable()?, TemplateNames::Stored);
+        let mut action = built.map_err(|problems| {
             // The node's settings may forbid since what they allowed when the action was saved.
-            unreadable(FieldProblem::list(&problems))
-        })
+            Failure::of_action(FailureCode::ActionUnreadable, FieldProblem::list(&problems))
+        })?;
+        if let Some(declared) = open.declared {
+            action.endpoint = self.endpoint(&action.kind, &open.config);
+            action.echoed = EchoedSecrets::new(declared.0.values().map(|secret| secret.as_str()));
+            action.declared = declared;
+        }
+        Ok(Arc::new(action))
     }
 
     /// An action as it was given.
@@ -138,6 +147,16 @@ impl Actions {
         config: &Map<String, Value>,
         names: TemplateNames<'_>,
     ) -> Result<Arc<Action>, Vec<FieldProblem>> {
+        self.build(tenant_id, kind, config, names).map(Arc::new)
+    }
+
+    fn build(
+        &self,
+        tenant_id: TenantId,
+        kind: &str,
+        config: &Map<String, Value>,
+        names: TemplateNames<'_>,
+    ) -> Result<Action, Vec<FieldProblem>> {
         let payload_use = original::PayloadUse::of(kind, config);
         let kind = self.parse(tenant_id, kind, config, names)?;
         let attempts_max = config.get("max_attempts").and_then(Value::as_u64);
@@ -150,7 +169,7 @@ impl Actions {
         let echoed = EchoedSecrets::new(taken_out.values().map(|secret| secret.as_str()).chain(of_node));
         let is_enabled = config.get("enabled") != Some(&Value::Bool(false));
         let deadline = config.get(DEADLINE).and_then(Value::as_u64).map(Duration::from_secs);
-        Ok(Arc::new(Action {
+        Ok(Action {
             kind,
             destination,
             endpoint,
@@ -162,7 +181,31 @@ impl Actions {
             attempts_max,
             echoed,
             expressions_bytes: expressions_memory_bytes(config),
-        }))
+            declared: DeclaredSecrets::default(),
+        })
+    }
+
+    /// Sends the prepared request of a call once.
+    pub(crate) async fn send_call(
+        &self,
+        _: Permit,
+        action: &Action,
+        request: &RequestContent,
+        input: &AttemptInput,
+    ) -> Outcome {
+        let http = self.clients.of(input.tenant_id);
+        let outcome = match &action.kind {
+            Kind::Webhook(webhook) => match self.held_back(action, input.tenant_id).await {
+                Some(outcome) => outcome,
+                None => webhook.send_call(http, request, &action.declared, input).await.into(),
+            },
+            Kind::Mcp(mcp) => Box::pin(mcp.send_call(http, request, &action.declared, input)).await.into(),
+            _ => Outcome::Failed(Failure::of_action(
+                FailureCode::ActionUnreadable,
+                "a named action cannot have this type",
+            )),
+        };
+        action.echoed.masked(outcome)
     }
 
     /// Sends an action once. A native action is only rendered, as for a test; `workers::causal` performs it.

@@ -20,9 +20,10 @@ mod timing;
 mod webhook;
 
 pub(crate) use self::email::{EmailAction, EmailServer};
+pub(crate) use self::escape::percent as percent_encode;
 pub(crate) use self::limits::{ReceiverLimit, ReceiverLimits};
-pub(crate) use self::mcp::McpAction;
-pub(crate) use self::native::NativeAction;
+pub(crate) use self::mcp::{McpAction, render_mcp_call};
+pub(crate) use self::native::{NativeAction, render_native_call};
 pub(crate) use self::nats::NatsAction;
 pub(crate) use self::notices::{NoticeAction, Service};
 pub(crate) use self::programs::Programs;
@@ -30,4 +31,6 @@ pub use self::signature::{ArrivedWebhook, new_signing_secret};
 pub(crate) use self::signature::{SECRETS_MAX, SigningSecret};
 pub(crate) use self::telegram::{TelegramAction, TelegramNode, TelegramSettings};
 pub(crate) use self::timing::DeliveryTiming;
-pub(crate) use self::webhook::{RequestTemplate, WebhookAction};
+pub(crate) use self::webhook::{
+    RequestTemplate, WebhookAction, authority_of, check_call_body, origin_of, render_http_call,
+};

@@ -3,11 +3,12 @@
 //! A call's job only schedules attempts and has no arguments. Every attempt needs the dispatcher's permit, so a redelivered,
 //! reclaimed or forged job sends nothing by itself.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_causation::Provenance;
+use bowline_causation::call::RequestContent;
 use bowline_causation::calls::{ACTION_INITIATOR, CallError, CallProblem, CallState};
 use bowline_causation::gate::Permit;
 use serde::{Deserialize, Serialize};
@@ -46,14 +47,19 @@ pub enum Dispatch {
 }
 
 /// What a worker needs for one attempt.
-#[derive(Debug)]
 pub struct Authorization {
     /// The gate's permit.
     pub permit: Permit,
-    /// A JSON object.
-    pub arguments: String,
+    /// The prepared request. It can contain secrets that its definition does not declare.
+    pub request: RequestContent,
     /// For the event of a native action.
     pub provenance: Provenance,
+}
+
+impl Debug for Authorization {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authorization").field("provenance", &self.provenance).finish_non_exhaustive()
+    }
 }
 
 /// How an attempt ended.
@@ -98,6 +104,9 @@ pub struct Response {
     pub http_status: Option<u16>,
     /// The body. It is text, because a signature cannot cover every JSON number.
     pub result: Option<String>,
+    /// Whether the body exceeded [`RESULT_BYTES_MAX`] or broke off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub result_truncated: bool,
 }
 
 impl JobRecord {

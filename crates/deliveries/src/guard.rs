@@ -4,6 +4,7 @@
 mod addresses;
 mod client;
 mod clients;
+mod connect_deadline;
 mod stream;
 mod transport;
 

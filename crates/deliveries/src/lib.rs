@@ -35,7 +35,8 @@ mod uncertainty;
 mod workers;
 
 pub use actions::{
-    ActionRules, ActionScope, MASK, OrderingRule, RequestView, SealedConfig, SecretRotation, TemplateNames,
+    ActionDraft, ActionRules, ActionScope, ConfigChange, MASK, NamedActionRules, OrderingRule, Preparation,
+    PreparationError, RequestView, SealedAction, SealedConfig, SecretRotation, TemplateNames, conceal_config,
     mask_secrets, reseal_action,
 };
 pub use channels::{ArrivedWebhook, new_signing_secret};

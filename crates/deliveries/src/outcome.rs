@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::dispatch::RESULT_BYTES_MAX;
+
 /// Bytes of a receiver's answer that are kept at most.
 pub(crate) const SNIPPET_BYTES_MAX: usize = 1_024;
 
@@ -12,12 +14,23 @@ pub(crate) struct ReceiverAnswer {
     pub(crate) http_status: Option<u16>,
     /// Its first [`SNIPPET_BYTES_MAX`] bytes at most, or more for a call.
     pub(crate) response: Option<String>,
+    /// Whether a call's `response` lacks the end of what the receiver sent.
+    pub(crate) is_truncated: bool,
 }
 
 impl ReceiverAnswer {
     /// A result that did not come over HTTP.
     pub(crate) fn text(text: &str) -> Self {
-        Self { http_status: None, response: snippet(text.as_bytes()) }
+        Self { response: snippet(text.as_bytes()), ..Self::default() }
+    }
+
+    /// The result of a call. `is_whole` is false if the body was not read to its end.
+    pub(crate) fn of_call(http_status: Option<u16>, body: &[u8], is_whole: bool) -> Self {
+        // The replacement of an invalid byte takes three, so the text can exceed a limit that the body meets.
+        let mut text = String::from_utf8_lossy(body).replace('\0', "\u{fffd}");
+        let is_truncated = !is_whole || text.len() > RESULT_BYTES_MAX;
+        cut(&mut text, RESULT_BYTES_MAX);
+        Self { http_status, response: (!text.is_empty()).then_some(text), is_truncated }
     }
 }
 
@@ -115,6 +128,15 @@ impl FailureCode {
     }
 }
 
+/// How far the request of a failed attempt got, where its code and status do not show that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// The failure happened before the request, as in the handshake of an MCP session.
+    NotSent,
+    /// The receiver had accepted the request, and a later step failed, such as following its redirect.
+    Accepted,
+}
+
 /// An attempt that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -123,11 +145,16 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     pub(crate) fault: Fault,
     pub(crate) answered: ReceiverAnswer,
+    pub(crate) progress: Option<Progress>,
 }
 
 impl Failure {
     pub(crate) fn new(code: FailureCode, message: impl Into<String>, fault: Fault) -> Self {
-        Self { code, message: message.into(), fault, answered: ReceiverAnswer::default() }
+        Self { code, message: message.into(), fault, answered: ReceiverAnswer::default(), progress: None }
+    }
+
+    pub(crate) fn with_progress(self, progress: Progress) -> Self {
+        Self { progress: Some(progress), ..self }
     }
 
     pub(crate) fn passing(code: FailureCode, message: impl Into<String>) -> Self {
@@ -172,13 +199,9 @@ impl From<Result<ReceiverAnswer, Failure>> for Outcome {
 
 /// The beginning of an answer, as text that every store takes.
 pub(crate) fn snippet(body: &[u8]) -> Option<String> {
-    beginning(body, SNIPPET_BYTES_MAX)
-}
-
-/// [`snippet`] with another limit.
-pub(crate) fn beginning(body: &[u8], bytes_max: usize) -> Option<String> {
-    let mut text = String::from_utf8_lossy(&body[..body.len().min(bytes_max)]).replace('\0', "\u{fffd}");
-    cut(&mut text, bytes_max);
+    let start = &body[..body.len().min(SNIPPET_BYTES_MAX)];
+    let mut text = String::from_utf8_lossy(start).replace('\0', "\u{fffd}");
+    cut(&mut text, SNIPPET_BYTES_MAX);
     (!text.is_empty()).then_some(text)
 }
 

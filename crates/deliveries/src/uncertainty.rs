@@ -4,16 +4,18 @@
 //! of its attempts has a row that rules one out. An attempt that a crash interrupted has no such row. For the job of a
 //! named action's call, the call's state takes precedence.
 
-use crate::outcome::{Failure, FailureCode, Fault};
+use crate::outcome::{Failure, FailureCode, Progress};
 use crate::tables::{AttemptRecord, AttemptStatus};
 
 /// Failures that happen before a request is sent.
-const UNSENT: [FailureCode; 9] = [
+const UNSENT: [FailureCode; 11] = [
     FailureCode::ActionRejected,
     FailureCode::ActionUnreadable,
     FailureCode::AddressBlocked,
     FailureCode::Connect,
     FailureCode::LoopDetected,
+    FailureCode::Program,
+    FailureCode::Request,
     FailureCode::SecretsUnreadable,
     FailureCode::SmtpServerMissing,
     FailureCode::TelegramTokenMissing,
@@ -26,18 +28,32 @@ pub fn may_have_executed(attempts: u32, log: &[AttemptRecord]) -> bool {
 }
 
 /// Whether a failure shows that its attempt had no effect.
+///
+/// A JSON-RPC error never does. The official MCP SDKs return "invalid params" for a malformed result of a tool that has run, and
+/// pass on any code that a tool throws.
 pub(crate) fn rules_out_effect(failure: &Failure) -> bool {
-    UNSENT.contains(&failure.code)
-        || matches!(failure.answered.http_status, Some(400..500))
-        || matches!(
-            (failure.code, failure.fault),
-            (FailureCode::McpError, Fault::Refused) | (FailureCode::Program | FailureCode::Store, _)
-        )
+    match failure.progress {
+        Some(Progress::NotSent) => true,
+        Some(Progress::Accepted) => false,
+        None => {
+            UNSENT.contains(&failure.code)
+                || failure.code == FailureCode::Store
+                || failure.answered.http_status.is_some_and(is_rejection)
+        }
+    }
+}
+
+/// Whether a status says that the receiver did not act.
+///
+/// Servers also send 408 when their own processing times out, and 424 when it fails halfway. The statuses above 451 are not
+/// standard, and proxies use them for requests that they have already forwarded.
+const fn is_rejection(status: u16) -> bool {
+    matches!(status, 400..=451) && !matches!(status, 408 | 424)
 }
 
 fn had_no_effect(attempt: &AttemptRecord) -> bool {
     let error = attempt.error_message.as_deref().unwrap_or_default();
     attempt.status == AttemptStatus::Failed
-        && (matches!(attempt.http_status, Some(400..500))
+        && (attempt.http_status.is_some_and(is_rejection)
             || UNSENT.iter().any(|code| error.starts_with(&code.beginning())))
 }

@@ -2,11 +2,17 @@
 //!
 //! The node and the offline verifier derive the approval's ID and data from the request with these functions, and accept no other.
 
+mod request;
+
 use bowline_types::EventId;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
+
+pub use self::request::{
+    PREPARED_REQUEST_FORMAT, PreparedRequest, Protocol, RequestContent, RequestText, TextPart,
+};
 
 /// The member of an approval's data that describes its call. No argument's name starts with it.
 pub const CALL_MEMBER: &str = "_call";
@@ -26,6 +32,25 @@ pub struct Requested {
     pub arguments: Map<String, Value>,
     /// Whether a person must approve it.
     pub requires_approval: bool,
+    /// Absent if version 0.4.0 accepted the call or stored its definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<CallDetails>,
+}
+
+/// What an approver learns about a call besides its arguments. It is `_call.details` in the approval's data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallDetails {
+    /// The name that the definition gives the calling client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_name: Option<String>,
+    /// What the action does, according to its definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// Why the call needs approval, as a sentence. It quotes no argument's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// What is sent.
+    pub request: PreparedRequest,
 }
 
 impl Requested {
@@ -33,7 +58,15 @@ impl Requested {
     pub fn approval_data(&self) -> Value {
         let mut data = Value::Object(self.arguments.clone());
         data[CALL_MEMBER] = json!({ "id": self.call_id, "action": self.action, "caller": self.caller, "definition": self.definition });
+        if let Some(details) = &self.details {
+            data[CALL_MEMBER]["details"] = json!(details);
+        }
         data
+    }
+
+    /// The name of the calling client, if the definition has one.
+    pub fn caller_name(&self) -> Option<&str> {
+        self.details.as_ref()?.caller_name.as_deref()
     }
 }
 

@@ -267,7 +267,7 @@ async fn calls_in(calls: &dyn Calls, story: &Story, states: &[CallState]) -> Res
             story_id: Some(story.id()),
             before,
             limit: PAGE_CALLS,
-            action: None,
+            ..CallFilter::default()
         };
         let page = calls.list(story.tenant_id, filter).await.map_err(interrupted)?;
         let is_last = page.len() < PAGE_CALLS;

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bowline_causation::call::Requested;
 use bowline_causation::{Link, names, restores};
 use bowline_http::ApiError;
 use bowline_line::{
@@ -13,8 +14,8 @@ use bowline_line::{
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
 use bowline_verify::bundle::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, RESTORE_FORMAT,
-    manifest_hash,
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, PREPARED_FORMAT, ProvenEvent,
+    RESTORE_FORMAT, manifest_hash,
 };
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
@@ -55,6 +56,7 @@ pub(crate) async fn prove(
             envelope.stream.store_id == names::APPROVALS_STORE && envelope.payload.is_removed();
         is_join_or_call || is_erased_step || bowline_verify::approval::needs_format_3(envelope)
     });
+    let needs_format_4 = stored.iter().any(has_prepared_request);
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,
         subject: story.subject,
@@ -117,6 +119,9 @@ pub(crate) async fn prove(
     if needs_format_3 || !manifest.restores.is_empty() || checkpoint.is_some() {
         format = RESTORE_FORMAT;
     }
+    if needs_format_4 {
+        format = PREPARED_FORMAT;
+    }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
     let text =
@@ -165,6 +170,14 @@ async fn inclusion_proof(
         }
     }
     Err(ApiError::new(Code::ServiceUnavailable, "the stream is being committed; try again"))
+}
+
+fn has_prepared_request(event: &StoredEvent) -> bool {
+    event.envelope.stream.store_id == names::JOURNAL_STORE
+        && event.envelope.event_type == names::ACTION_REQUESTED
+        && !event.envelope.payload.is_removed()
+        && bowline_causation::Journal::payload(event)
+            .is_ok_and(|request: Requested| request.details.is_some())
 }
 
 fn imported(event: &StoredEvent) -> ApiError {

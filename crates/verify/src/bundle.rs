@@ -21,8 +21,8 @@ use serde_json::value::RawValue;
 
 use self::content::ContentCheck;
 pub use self::format::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, ProvenEvent, RESTORE_FORMAT,
-    manifest_hash,
+    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, PREPARED_FORMAT, ProvenEvent,
+    RESTORE_FORMAT, manifest_hash,
 };
 pub use self::summary::Narrator;
 use crate::Error;
@@ -171,13 +171,13 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
     let unreadable = |error: serde_json::Error| BundleError::Unreadable(error.to_string());
     let Marker { format } = serde_json::from_str(text).map_err(unreadable)?;
     let version = format.strip_prefix("bowline-proof-bundle/").and_then(|version| version.parse().ok());
-    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 3));
+    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 4));
     if let Some(newer) = newer.or_else(|| NewerFormat::find(text)) {
         return Err(BundleError::NewerFormat(newer));
     }
     require(
-        [FORMAT, ERASURE_FORMAT, RESTORE_FORMAT].contains(&format.as_str()),
-        &format!("its format is not {FORMAT}, {ERASURE_FORMAT} or {RESTORE_FORMAT}"),
+        [FORMAT, ERASURE_FORMAT, RESTORE_FORMAT, PREPARED_FORMAT].contains(&format.as_str()),
+        &format!("its format is not {FORMAT}, {ERASURE_FORMAT}, {RESTORE_FORMAT} or {PREPARED_FORMAT}"),
     )
     .map_err(BundleError::Unreadable)?;
     serde_json::from_str(text).map_err(unreadable)

@@ -100,6 +100,7 @@ class CallView:
         self.approval_id: str | None = data["approval_id"]
         self.arguments: dict[str, Any] | None = data["arguments"]
         self.result: Any = data["result"]
+        self.result_truncated: bool = data.get("result_truncated", False)
         self.http_status: int | None = data["http_status"]
         self.error: CallProblem | None = data["error"]
         self.attempts: int = data["attempts"]

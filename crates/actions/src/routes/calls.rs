@@ -17,10 +17,11 @@ use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::{ActionRoutes, api_error};
+use super::{ActionRoutes, api_error, caller_of, reader};
 use crate::admission::{rejected, require_exact};
 use crate::lifecycle::CallRecord;
 use crate::responses::{ActionCall, CallPage};
+use crate::service::no_such_call;
 use crate::tables::calls;
 
 const WAIT_SECS_MAX: u64 = 25;
@@ -99,7 +100,7 @@ pub(super) async fn create(
     Params(query): Params<WaitQuery>,
     JsonBody(new): JsonBody<NewActionCall>,
 ) -> Result<Json<Data<Call>>, ApiError> {
-    let tenant_id = member.one(Permission::Write)?;
+    let tenant_id = member.one(Permission::Call)?;
     let _waiting = query.admit(&state, tenant_id)?;
     let request =
         Box::pin(call_request(&state, &member, (tenant_id, action), new)).await.map_err(api_error)?;
@@ -120,13 +121,16 @@ pub(super) async fn get(
     PathParams(id): PathParams<Uuid>,
     Params(query): Params<WaitQuery>,
 ) -> Result<Json<Data<Call>>, ApiError> {
-    let tenant_id = member.one(Permission::Read)?;
+    let (tenant_id, only) = reader(&member)?;
     let _waiting = query.admit(&state, tenant_id)?;
     let call = state.service.load(tenant_id, id).await.map_err(api_error)?;
+    if only.is_some_and(|caller| caller != call.caller) {
+        return Err(api_error(no_such_call()));
+    }
     query.wait(&state, &access, call).await
 }
 
-/// List calls, newest first.
+/// List calls, newest first. With only the `call` permission, these are the caller's own.
 #[utoipa::path(get, path = "/api/v1/calls", operation_id = "list_action_calls", tag = "actions",
     params(CallQuery,
         ("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
@@ -136,7 +140,8 @@ pub(super) async fn list(
     member: Member,
     Params(query): Params<CallQuery>,
 ) -> Result<Json<CallPage>, ApiError> {
-    let (tenant_id, limit) = (member.one(Permission::Read)?, limit(query.limit)?);
+    let (tenant_id, caller) = reader(&member)?;
+    let limit = limit(query.limit)?;
     let parse = |cursor: String| {
         let (micros, id) = cursor.split_once('_')?;
         Some((Timestamp::from_micros(micros.parse().ok()?), id.parse().ok()?))
@@ -151,6 +156,7 @@ pub(super) async fn list(
         states: Vec::from_iter(query.state),
         story_id: query.story_id,
         action: query.action,
+        caller,
         before,
         limit: limit + 1,
     };
@@ -174,7 +180,8 @@ pub(super) async fn cancel(
     PathParams(id): PathParams<Uuid>,
     JsonBody(request): JsonBody<CallCancellation>,
 ) -> Result<Json<Data<Call>>, ApiError> {
-    let tenant_id = authorize(&state, &member, id).await?;
+    let tenant_id = member.one(Permission::Call)?;
+    require_own(&state, &member, tenant_id, id).await?;
     let reason = attributed(&member, request.reason.as_deref().unwrap_or("no reason was given"))?;
     let call =
         state.service.cancel(tenant_id, id, &format!("cancelled by {reason}")).await.map_err(api_error)?;
@@ -194,7 +201,8 @@ pub(super) async fn retry(
     PathParams(id): PathParams<Uuid>,
     _: NoMembers,
 ) -> Result<Json<Data<Call>>, ApiError> {
-    let tenant_id = authorize(&state, &member, id).await?;
+    let tenant_id = member.one(Permission::Write)?;
+    require_own(&state, &member, tenant_id, id).await?;
     let call = state.service.retry(tenant_id, id).await.map_err(api_error)?;
     state.audit(&member, tenant_id, "call.retried", id.to_string()).await;
     Ok(data(call))
@@ -303,15 +311,17 @@ async fn call_request(
     })
 }
 
-/// The organization, if the member made the call or is an administrator.
-async fn authorize(state: &ActionRoutes, member: &Member, id: Uuid) -> Result<TenantId, ApiError> {
-    let tenant_id = member.one(Permission::Write)?;
-    if state.service.load(tenant_id, id).await.map_err(api_error)?.caller
-        != client_caller(member.principal.agent_id, member.who()).0
-    {
-        member.principal.require(Permission::Admin)?;
+/// Fails unless the member made the call or is an administrator.
+async fn require_own(
+    state: &ActionRoutes,
+    member: &Member,
+    tenant_id: TenantId,
+    id: Uuid,
+) -> Result<(), ApiError> {
+    if state.service.load(tenant_id, id).await.map_err(api_error)?.caller == caller_of(member) {
+        return Ok(());
     }
-    Ok(tenant_id)
+    member.principal.require(Permission::Admin)
 }
 
 fn attributed(member: &Member, reason: &str) -> Result<String, ApiError> {

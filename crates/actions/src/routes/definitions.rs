@@ -8,22 +8,19 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_causation::calls::Calls as _;
-use bowline_deliveries::{ActionScope, TemplateNames};
 use bowline_http::{ApiError, Data, JsonBody, List, Member, PathParams, QuotaDemand, check_features, data};
-use bowline_schemas::InputSchema;
 use bowline_store::Permission;
 use bowline_store::features::{self, Feature};
-use bowline_types::{Code, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
-use uuid::Uuid;
 
-use super::{ActionRoutes, api_error};
+use super::{ActionRoutes, api_error, reader};
 use crate::definition::Definition;
 use crate::responses::{ActionSettings, NamedAction};
+use crate::revision::{Revision, concealed};
 use crate::service::no_such_action;
-use crate::tables::actions::{self, ACTIONS_MAX, StoredAction, action_id};
+use crate::tables::actions::{self, ACTIONS_MAX, StoredAction};
 use crate::tables::calls::Unsettled;
 use crate::tables::documents;
 
@@ -52,7 +49,7 @@ pub(super) struct ActionSettingsRequest {
     dry_run: bool,
 }
 
-/// List an organization's named actions, ordered by name.
+/// List an organization's named actions, ordered by name. With only the `call` permission, these are the caller's own.
 #[utoipa::path(get, path = "/api/v1/actions", operation_id = "list_named_actions", tag = "actions",
     params(("X-Organization-ID" = Option<String>, Header, description = "The organization; required if the credential covers all tenants")),
     responses((status = 200, description = "All actions", body = List<NamedAction>)))]
@@ -60,8 +57,11 @@ pub(super) async fn list(
     State(state): State<ActionRoutes>,
     member: Member,
 ) -> Result<Json<List<NamedAction>>, ApiError> {
-    let stored = actions::list(&state.service.engine, member.one(Permission::Read)?).await?;
-    Ok(Json(List { data: stored.into_iter().map(NamedAction::from).collect() }))
+    let (tenant_id, only) = reader(&member)?;
+    let stored = actions::list(&state.service.engine, tenant_id).await?;
+    let data =
+        stored.into_iter().filter_map(|action| view(&state, &member, only.as_deref(), action)).collect();
+    Ok(Json(List { data }))
 }
 
 /// Retrieve a named action.
@@ -74,8 +74,10 @@ pub(super) async fn get(
     member: Member,
     PathParams(name): PathParams<String>,
 ) -> Result<Json<Data<NamedAction>>, ApiError> {
-    let stored = actions::get(&state.service.engine, member.one(Permission::Read)?, &name).await?;
-    Ok(data(stored.ok_or_else(|| api_error(no_such_action()))?.into()))
+    let (tenant_id, only) = reader(&member)?;
+    let stored = actions::get(&state.service.engine, tenant_id, &name).await?;
+    let shown = stored.and_then(|action| view(&state, &member, only.as_deref(), action));
+    shown.map(data).ok_or_else(|| api_error(no_such_action()))
 }
 
 /// Create or replace a named action. A new `definition_hash` cancels its unsent calls.
@@ -91,7 +93,7 @@ pub(super) async fn put(
     JsonBody(definition): JsonBody<Definition>,
 ) -> Result<Json<Data<NamedAction>>, ApiError> {
     let (tenant_id, service) = (member.one(Permission::Admin)?, &state.service);
-    let (action, _) = prepare(&state, tenant_id, name, definition).await?;
+    let Revision { action, .. } = service.revise(tenant_id, name, definition).await.map_err(api_error)?;
     if action.definition.is_approved_contract_call()
         && service.allows_inline_contract_calls(tenant_id).await?
     {
@@ -100,8 +102,7 @@ pub(super) async fn put(
             "inline calls would bypass it; set `inline_contract_calls: false` first",
         ));
     }
-    features::require(&service.engine, Feature::NAMED_ACTIONS).await?;
-    if !actions::put(&service.engine, &action).await? {
+    if !actions::put(&service.engine, &service.to_store(&action).await?).await? {
         return Err(ApiError::field(
             "name",
             format!("the organization already has {ACTIONS_MAX} actions; delete one first"),
@@ -124,10 +125,14 @@ pub(super) async fn check(
     PathParams(name): PathParams<String>,
     JsonBody(definition): JsonBody<Definition>,
 ) -> Result<Json<CheckedAction>, ApiError> {
-    let (action, changed) = prepare(&state, member.one(Permission::Admin)?, name, definition).await?;
+    let revision = state.service.revise(member.one(Permission::Admin)?, name, definition).await;
+    let Revision { action, is_changed: changed } = revision.map_err(api_error)?;
     let (engine, mut quotas) = (&state.service.engine, Vec::new());
     if changed {
         check_features(engine, &[Feature::NAMED_ACTIONS]).await?;
+        if action.definition.needs_prepared_requests() {
+            check_features(engine, &[Feature::PREPARED_REQUESTS]).await?;
+        }
         let stored = actions::list(engine, action.tenant_id).await?;
         let count =
             QuotaDemand::new("actions per organization", ACTIONS_MAX.unsigned_abs(), stored.len() as u64);
@@ -203,43 +208,19 @@ pub(super) async fn put_settings(
     Ok(data(settings))
 }
 
-/// Validates a definition and encrypts its secrets. Also returns whether it differs from the stored one.
-async fn prepare(
+/// An action as the member may see it. Only an administrator reads settings that could contain an undeclared secret.
+fn view(
     state: &ActionRoutes,
-    tenant_id: TenantId,
-    name: String,
-    mut definition: Definition,
-) -> Result<(StoredAction, bool), ApiError> {
-    definition.validate(&name).map_err(api_error)?;
-    if definition.approval.is_some() && state.service.approvals().is_err() {
-        return Err(ApiError::field("approval", "requires the setting `approvals.enabled`"));
+    member: &Member,
+    only: Option<&str>,
+    action: StoredAction,
+) -> Option<NamedAction> {
+    match only {
+        Some(caller) if action.definition.permits(caller) => Some(NamedAction::for_caller(action, caller)),
+        Some(_) => None,
+        None if member.principal.require(Permission::Admin).is_ok() => {
+            Some(state.service.revealed(action).into())
+        }
+        None => Some(concealed(action).into()),
     }
-    if let Some(text) = definition.input_schema.as_ref().map(|schema| json!(schema).to_string()) {
-        let compiled = bowline_runtime::compute(move || InputSchema::compile(&text).map(drop))
-            .await
-            .map_err(internal)?;
-        compiled.map_err(|problem| ApiError::field("input_schema", problem))?;
-    }
-    let stored = actions::get(&state.service.engine, tenant_id, &name).await?;
-    let (scope, config) = (ActionScope { tenant_id, names: TemplateNames::Any }, json!(definition.config));
-    let before = stored.as_ref().map(StoredAction::record);
-    if let Some(problem) = state.rules.check(scope, &definition.action_type, &config, before.as_ref()).first()
-    {
-        return Err(ApiError::field(&problem.field, &problem.problem));
-    }
-    let sealed =
-        state.rules.seal(scope, action_id(tenant_id, &name), &config, before.as_ref()).map_err(internal)?;
-    let has_same_config = before.is_some_and(|before| {
-        state.rules.changed_settings(tenant_id, &definition.config, &before).is_empty()
-    });
-    definition.config = serde_json::from_str(&sealed.config).map_err(internal)?;
-    let is_changed = !has_same_config || stored.as_ref().is_none_or(|stored| stored.definition != definition);
-    let hash = definition.hash();
-    let version_id =
-        stored.filter(|stored| stored.hash == hash).map_or_else(Uuid::new_v4, |stored| stored.version_id);
-    Ok((StoredAction { tenant_id, name, version_id, hash, definition, sealed: sealed.sealed }, is_changed))
-}
-
-fn internal(problem: impl ToString) -> ApiError {
-    ApiError::new(Code::InternalError, problem.to_string())
 }

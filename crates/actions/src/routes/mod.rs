@@ -6,10 +6,10 @@ mod definitions;
 
 use std::sync::Arc;
 
-use bowline_causation::calls::CallError;
-use bowline_deliveries::ActionRules;
+use bowline_causation::calls::{CallError, client_caller};
 use bowline_http::{Action, ApiError, Member, Routes, WaitingRequests, routes};
 use bowline_runtime::Shutdown;
+use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
 use serde_json::json;
 
@@ -18,7 +18,6 @@ use crate::service::Service;
 #[derive(Debug, Clone)]
 pub(crate) struct ActionRoutes {
     pub(crate) service: Arc<Service>,
-    pub(crate) rules: Arc<dyn ActionRules>,
     pub(crate) waiting: WaitingRequests,
     /// Ends all waits.
     pub(crate) stopping: Shutdown,
@@ -45,6 +44,19 @@ impl ActionRoutes {
         let store = self.service.journal().line().store.as_ref();
         member.principal.record(store, self.service.now(), Action { tenant_id, name, subject }).await;
     }
+}
+
+/// The organization that a member reads, and the only caller whose actions and calls it may see if it can do nothing but call.
+fn reader(member: &Member) -> Result<(TenantId, Option<String>), ApiError> {
+    let may = |permission| member.principal.require(permission).is_ok();
+    if may(Permission::Call) && !may(Permission::Read) {
+        return Ok((member.one(Permission::Call)?, Some(caller_of(member))));
+    }
+    Ok((member.one(Permission::Read)?, None))
+}
+
+fn caller_of(member: &Member) -> String {
+    client_caller(member.principal.agent_id, member.who()).0
 }
 
 fn api_error(error: CallError) -> ApiError {

@@ -28,6 +28,9 @@ pub(crate) struct StoredAction {
     pub(crate) version_id: Uuid,
     pub(crate) hash: Hash,
     pub(crate) definition: Definition,
+    /// Whether its calls record their prepared request. False if a node of version 0.4.0 may have had to read it.
+    #[serde(default)]
+    pub(crate) records_requests: bool,
     #[serde(skip)]
     pub(crate) sealed: Option<Vec<u8>>,
 }
@@ -38,7 +41,7 @@ impl StoredAction {
             action_id: action_id(self.tenant_id, &self.name),
             action_type: self.definition.action_type.clone(),
             priority: 0,
-            config: json!(self.definition.config).to_string(),
+            config: ActionRecord::named_config(&self.definition.config, self.definition.secrets.is_some()),
             sealed: self.sealed.clone(),
         }
     }

@@ -39,6 +39,14 @@ pub(crate) struct CallRow {
     pub(crate) record: Option<CallRecord>,
 }
 
+/// A client that has open calls of an action.
+#[derive(Debug)]
+pub(crate) struct OpenClient {
+    pub(crate) tenant_id: TenantId,
+    action_id: Uuid,
+    pub(crate) caller: String,
+}
+
 /// What happens to a call's job when its row is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum JobChange {
@@ -154,6 +162,36 @@ pub(crate) async fn count_open(engine: &Engine, action_id: Uuid, caller: &str) -
     only(count.bind(action_id).bind(caller).read(engine).await?)?.get("calls")
 }
 
+pub(crate) async fn open_clients(engine: &Engine) -> Result<Vec<OpenClient>, StoreError> {
+    let select = sql(format!(
+        "SELECT a.tenant_id, c.action_id, c.caller
+         FROM (SELECT DISTINCT action_id, caller FROM action_calls WHERE {OPEN}) c
+         JOIN named_actions a ON a.action_id = c.action_id WHERE c.caller LIKE 'client:%'"
+    ));
+    decode(&select.read(engine).await?, |row| {
+        Ok(OpenClient {
+            tenant_id: row.get("tenant_id")?,
+            action_id: row.get("action_id")?,
+            caller: row.get("caller")?,
+        })
+    })
+}
+
+/// The next 100 IDs, after one, of a client's open calls from before a time.
+pub(crate) async fn open_before(
+    engine: &Engine,
+    client: &OpenClient,
+    before: Timestamp,
+    after: Uuid,
+) -> Result<Vec<Uuid>, StoreError> {
+    let page = sql(format!(
+        "SELECT call_id FROM action_calls WHERE action_id = $1 AND caller = $2 AND {OPEN}
+         AND created_at < $3 AND call_id > $4 ORDER BY call_id LIMIT 100"
+    ));
+    let page = page.bind(client.action_id).bind(&client.caller).bind(before.micros()).bind(after);
+    decode(&page.read(engine).await?, |row| row.get("call_id"))
+}
+
 pub(crate) async fn list(
     engine: &Engine,
     tenant_id: TenantId,
@@ -173,13 +211,15 @@ pub(crate) async fn list(
         };
         let action = filter.action.as_ref().map(|name| action_id(tenant_id, name));
         let page = select(&format!(
-            "{column} IN ('{}') AND (created_at, call_id) < ($1, $2) AND {tenant} = $4 {story} {}
+            "{column} IN ('{}') AND (created_at, call_id) < ($1, $2) AND {tenant} = $4 {story} {} {}
              ORDER BY created_at DESC, call_id DESC LIMIT $3",
             names.join("', '"),
             action.map_or("", |_| "AND action_id = $6"),
+            filter.caller.as_ref().map_or("", |_| "AND caller = $7"),
         ));
         let page = page.bind(at).bind(id).bind(filter.limit).bind(tenant_id);
-        calls.extend(read(engine, page.bind(filter.story_id.map(|id| id.uuid())).bind(action)).await?);
+        let page = page.bind(filter.story_id.map(|id| id.uuid())).bind(action).bind(filter.caller.clone());
+        calls.extend(read(engine, page).await?);
     }
     calls.sort_by_key(|call| Reverse((call.created_at, call.id, call.revision)));
     calls.dedup_by_key(|call| call.id);

@@ -5,20 +5,21 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_causation::call::CALL_MEMBER;
-use bowline_causation::calls::{Approvals, CallApproval, CallError};
+use bowline_causation::calls::{Approvals, CallApproval, CallError, CallWorkflow, Review};
 use bowline_causation::{ActionError, Automation, CausedBy};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
 use uuid::Uuid;
 
 use super::native::{StartApproval, submit_step};
-use super::{Desk, NewInstance};
+use super::{Desk, review};
 use crate::caller::Caller;
 use crate::definition::{Definition, Outcome};
+use crate::entity::Workflow;
 use crate::instance::{EventPosition, Instance};
 use crate::people::MACHINE;
 use crate::record::{Action, Method, Record, Roles};
+use crate::refusal::Refusal;
 
 /// The list of workflows lags behind a publication, so a missing name is looked up this often.
 const LOOKUPS_MAX: usize = 20;
@@ -46,22 +47,16 @@ impl Desk {
             title: String::new(),
             data: serde_json::json!({}),
         };
-        let instance = self.unsaved(&caller, Uuid::nil(), hash, action).ok()?;
+        let record = Record::new(caller.actor.clone(), Instance::unseen(hash), action);
+        let instance = self.unsaved(Uuid::nil(), &record).ok()?;
         let is_unconditional = instance.transitions().all(|rule| rule.conditions.is_empty());
         approver_problem(&instance).or_else(|| start_problem(&caller, &instance).filter(|_| is_unconditional))
     }
 
-    /// The request that `start` would begin.
-    fn unsaved(
-        &self,
-        caller: &Caller,
-        id: Uuid,
-        workflow_hash: Hash,
-        start: Action,
-    ) -> Result<Instance, String> {
-        let record = Record::new(caller.actor.clone(), Instance::unseen(workflow_hash), start);
+    /// The request that a first record would begin.
+    fn unsaved(&self, id: Uuid, record: &Record) -> Result<Instance, String> {
         let position = EventPosition { version: 1, number: 0, at: self.now(), payload: Hash::ZERO, bytes: 0 };
-        Instance::begin(id, &record, position).map_err(|objection| objection.to_string())
+        Instance::begin(id, record, position).map_err(|objection| objection.to_string())
     }
 }
 
@@ -80,13 +75,23 @@ impl Approvals for StartApproval {
         }
     }
 
+    async fn check_review(&self, tenant_id: TenantId, review: &Review) -> Result<(), CallError> {
+        match self.desk.problems(tenant_id, &review::workflow(review)).await?.first() {
+            Some(problem) => Err(CallError::invalid("approval.role", &problem.message)),
+            None => Ok(()),
+        }
+    }
+
     async fn start(&self, approval: &CallApproval, caused_by: &CausedBy) -> Result<(), ActionError> {
-        let (caller, CallApproval { tenant_id, id, title, data, .. }) =
-            (self.requester(approval), approval.clone());
+        let CallApproval { tenant_id, id, .. } = *approval;
+        let caller = self.machine(tenant_id, &approval.requester);
         let mut instance: Option<Instance> = self.desk.at_head(tenant_id, id).await?;
         if instance.is_none() {
-            let new = NewInstance { workflow_id: self.published(approval).await?, title, data };
-            instance = match self.desk.start_with_id(&caller, id, new, Some(caused_by)).await? {
+            // Admission has limited the size of the data, but the workflow may have changed since.
+            let record = self.first_record(&caller, approval).await?;
+            let unsaved = self.desk.unsaved(id, &record).map_err(ActionError::Rejected)?;
+            Refusal::unless_valid(&unsaved.definition.data_problems(&approval.data))?;
+            instance = match self.desk.write_start(&caller, id, &record, Some(caused_by)).await? {
                 None => self.desk.at_head(tenant_id, id).await?,
                 started => started,
             };
@@ -116,41 +121,50 @@ impl StartApproval {
         self.desk.node(tenant_id, Method::ApiKey, name.to_owned(), Roles::from([MACHINE.to_owned()]))
     }
 
-    fn requester(&self, approval: &CallApproval) -> Caller {
-        self.machine(approval.tenant_id, approval.data[CALL_MEMBER]["caller"].as_str().unwrap_or("the node"))
-    }
-
     async fn is_open(&self, tenant_id: TenantId, id: Uuid) -> Result<bool, ActionError> {
         let instance: Option<Instance> = self.desk.at_head(tenant_id, id).await?;
         Ok(instance.is_some_and(|instance| instance.outcome().is_none()))
     }
 
-    async fn published(
-        &self,
-        CallApproval { tenant_id, workflow, .. }: &CallApproval,
-    ) -> Result<Uuid, ActionError> {
+    async fn published(&self, tenant_id: TenantId, name: &str) -> Result<Workflow, ActionError> {
         for _ in 0..LOOKUPS_MAX {
-            if let Some(id) = self.workflow_id(*tenant_id, workflow).await? {
-                return Ok(id);
+            if let Some(id) = self.workflow_id(tenant_id, name).await? {
+                let workflow = self.desk.workflow(tenant_id, id).await?;
+                if workflow.is_retired {
+                    return Err(ActionError::Rejected(format!("the workflow `{name}` was retired")));
+                }
+                return Ok(workflow);
             }
             tokio::time::sleep(LOOKUP_INTERVAL).await;
         }
-        Err(ActionError::Rejected(format!("no published workflow is named `{workflow}`")))
+        Err(ActionError::Rejected(format!("no published workflow is named `{name}`")))
+    }
+
+    async fn first_record(&self, caller: &Caller, approval: &CallApproval) -> Result<Record, ActionError> {
+        let (workflow_id, workflow_version, definition) = match &approval.workflow {
+            CallWorkflow::Published(name) => {
+                let workflow = self.published(approval.tenant_id, name).await?;
+                (workflow.id, workflow.version, workflow.definition)
+            }
+            CallWorkflow::Review(rule) => (review::WORKFLOW_ID, 1, review::workflow(rule)),
+        };
+        let affiliation = caller.affiliation(caller.actor.id, &definition);
+        let unseen = Instance::unseen(definition.hash());
+        let action = Action::Start {
+            workflow_id,
+            workflow_version,
+            definition: Box::new(definition),
+            title: approval.title.clone(),
+            data: approval.data.clone(),
+        };
+        Ok(Record { affiliation, ..Record::new(caller.actor.clone(), unseen, action) })
     }
 
     /// The request as it would start, if a person could approve it.
     async fn preview(&self, approval: &CallApproval) -> Result<Instance, ActionError> {
-        let (caller, workflow_id) = (self.requester(approval), self.published(approval).await?);
-        let workflow = self.desk.workflow(approval.tenant_id, workflow_id).await?;
-        let action = Action::Start {
-            workflow_id,
-            workflow_version: workflow.version,
-            definition: Box::new(workflow.definition),
-            title: approval.title.clone(),
-            data: approval.data.clone(),
-        };
-        let instance =
-            self.desk.unsaved(&caller, approval.id, workflow.hash, action).map_err(ActionError::Rejected)?;
+        let caller = self.machine(approval.tenant_id, &approval.requester);
+        let record = self.first_record(&caller, approval).await?;
+        let instance = self.desk.unsaved(approval.id, &record).map_err(ActionError::Rejected)?;
         match approver_problem(&instance).or_else(|| start_problem(&caller, &instance)) {
             Some(problem) => Err(ActionError::Rejected(problem.to_owned())),
             None => Ok(instance),

@@ -28,6 +28,7 @@ mod people_lock;
 mod prove;
 mod rebuild;
 mod register;
+mod review;
 mod sessions;
 mod standing;
 mod start;

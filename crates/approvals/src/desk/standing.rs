@@ -37,7 +37,8 @@ impl Directory<'_> {
         &mut self,
         instance: &mut Instance,
     ) -> Result<Option<Affiliation>, StoreError> {
-        if instance.is_draft() || instance.outcome() == Some(Outcome::Rejected) {
+        let is_published = instance.workflow_id != super::review::WORKFLOW_ID;
+        if is_published && (instance.is_draft() || instance.outcome() == Some(Outcome::Rejected)) {
             let published = match self.workflows.entry(instance.workflow_id) {
                 Entry::Occupied(known) => *known.get(),
                 Entry::Vacant(unknown) => {

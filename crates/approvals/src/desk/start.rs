@@ -101,15 +101,26 @@ impl Desk {
             affiliation,
             ..Record::new(caller.actor.clone(), Instance::unseen(workflow.hash), action)
         };
-        let payload = payload(&FirstRecord { record: &record, caused_by });
+        self.write_start(caller, id, &record, caused_by).await
+    }
+
+    /// Writes the first event of a request that has been checked. Returns `None` if the id is taken.
+    pub(super) async fn write_start(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        record: &Record,
+        caused_by: Option<&CausedBy>,
+    ) -> Result<Option<Instance>, Refusal> {
+        let payload = payload(&FirstRecord { record, caused_by });
         // The first event has the approval's id, so that `explain` finds the approval by it.
         let written =
-            self.write(caller, EventId::new(id), Statement { payload, ..statement(id, &record) }).await?;
+            self.write(caller, EventId::new(id), Statement { payload, ..statement(id, record) }).await?;
         let Some(written) = written else {
             let absence = self.absence(caller.tenant_id, id).await;
             return if absence.status() == 404 { Ok(None) } else { Err(absence) };
         };
-        begun(id, &record, &written).map(Some)
+        begun(id, record, &written).map(Some)
     }
 
     async fn find_started(

@@ -10,9 +10,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Plan;
-use super::api::{Api, SETTINGS};
+use super::api::{Api, SETTINGS, items};
 use super::file::{INLINE_CONTRACT_CALLS, Kind, Resource};
+use super::variables::Variables;
 use crate::terminal::exit::Failure;
+use crate::terminal::local::AgentRef;
 use crate::terminal::response::{self, Verbatim};
 
 #[derive(Deserialize)]
@@ -24,7 +26,9 @@ struct Checked {
 }
 
 pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
-    let body = without(&resource.definition, "name");
+    let stored = api.find::<NamedAction>(Kind::Action, &resource.name).await?;
+    let mut body = without(&resource.definition, "name");
+    name_clients(api, &mut body, stored.as_deref())?;
     let checked = api.send(Call::post(&["api", "v1", "actions", &resource.name, "check"], &body)?).await?;
     let Checked { data, changed, quotas } = response::read(&checked)?;
     if is_approved_contract_call(&data) && allows_inline_contract_calls(api, file).await? {
@@ -32,12 +36,12 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
             .next(format!("add `settings: {{{INLINE_CONTRACT_CALLS}: false}}` to the file")));
     }
     #[cfg(feature = "approvals")]
-    if let Some(rule) = &data.approval {
-        let super::ApprovalRule { workflow } = response::read(rule)?;
+    if let Some(rule) = &data.approval
+        && let Some(workflow) = response::read::<super::ApprovalRule>(rule)?.workflow
+    {
         super::workflows::check_callable(api, &workflow, file).await?;
     }
     let comparable = |action: &Value| without(action, "definition_hash");
-    let stored = api.find::<NamedAction>(Kind::Action, &resource.name).await?;
     let is_redefined = stored.as_ref().is_some_and(|stored| stored.definition_hash != data.definition_hash);
     let mut removed = stored.as_ref().map_or_else(Vec::new, |stored| stored.callers.clone());
     removed.retain(|caller| !data.callers.contains(caller));
@@ -54,7 +58,61 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
     if is_redefined {
         plan.warnings.push("this change cancels the action's unsent calls".to_owned());
     }
+    if changed && data.approval.is_some() && data.secrets.is_none() {
+        let warning = "approvers and proofs will not show the whole request; declare its secrets in `secrets`, or add \
+                       `secrets: {}` if it has none";
+        plan.warnings.push(warning.to_owned());
+    }
     Ok(Plan { quotas, ..plan })
+}
+
+/// Rejects a credential from the environment in settings that approvers and proofs will show.
+pub(super) fn check_variables(resource: &Resource, variables: &Variables) -> Result<(), Failure> {
+    if resource.kind != Kind::Action || resource.definition["secrets"].is_null() {
+        return Ok(());
+    }
+    let mut values = vec![&resource.definition["config"]];
+    while let Some(value) = values.pop() {
+        match value {
+            Value::Array(items) => values.extend(items),
+            Value::Object(members) => values.extend(members.values()),
+            Value::String(text) => {
+                if let Some(name) = variables.credential_in(text) {
+                    return Err(Failure::usage(format!(
+                        "config would disclose the value of {name} to approvers"
+                    ))
+                    .next("declare it in `secrets`, and insert it with `{{ secrets.NAME }}`"));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Adds the ID of each `client:NAME` to `clients`: that of this machine's agent, or else the one that the action already has.
+fn name_clients(api: &Api, body: &mut Value, stored: Option<&NamedAction>) -> Result<(), Failure> {
+    let callers = body["callers"].clone();
+    let names = items(&callers).iter().filter_map(|caller| caller.as_str()?.strip_prefix("client:"));
+    for name in names {
+        // The node reports anything else that is invalid.
+        let Ok(agent @ AgentRef::Local(_)) = AgentRef::parse(name) else { continue };
+        let clients = &mut body["clients"];
+        if name == "unbound" || !(clients.is_null() || clients.is_object()) || clients.get(name).is_some() {
+            continue;
+        }
+        let known = stored.and_then(|stored| stored.clients.get(name));
+        clients[name] = match (agent.id(&api.data_folder), known) {
+            (Ok(id), _) => id.to_string().into(),
+            (Err(_), Some(id)) => id.as_str().into(),
+            (Err(failure), None) => {
+                return Err(failure.next(format!(
+                    "create it with `bowline keys generate --name {name}`, or add `clients: {{{name}: AGENT_ID}}`"
+                )));
+            }
+        };
+    }
+    Ok(())
 }
 
 pub(super) async fn plan_setting(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {

@@ -36,6 +36,9 @@ pub(super) struct Api {
     pub(super) organization: Option<TenantId>,
     /// Whether resources with secrets are written even if nothing else differs.
     pub(super) updates_secrets: bool,
+    /// The data folder, which has this machine's agents.
+    #[cfg(feature = "triggers")]
+    pub(super) data_folder: std::path::PathBuf,
     /// The lists that have been read, by kind.
     lists: RefCell<BTreeMap<&'static str, Rc<[Verbatim<Listed>]>>>,
 }
@@ -59,8 +62,14 @@ impl Api {
     pub(super) async fn connect(context: &Context, options: &super::Options) -> Result<Self, Failure> {
         let (organization, updates_secrets) = (options.organization, options.update_secrets);
         context.until_started().await?;
-        let mut api =
-            Self { client: context.client()?, organization, updates_secrets, lists: RefCell::default() };
+        let mut api = Self {
+            client: context.client()?,
+            organization,
+            updates_secrets,
+            #[cfg(feature = "triggers")]
+            data_folder: context.data().to_owned(),
+            lists: RefCell::default(),
+        };
         if organization.is_none() {
             match api.send(Call::get(&["api", "v1", "schemas"]).query("limit", Some(1))).await {
                 Ok(_) => {}

@@ -37,6 +37,15 @@ impl Variables {
         self.literals.contains(text)
     }
 
+    /// The first variable in an expanded string whose name says that it is a credential.
+    #[cfg(feature = "triggers")]
+    pub(super) fn credential_in(&self, expanded: &str) -> Option<&str> {
+        const WORDS: [&str; 4] = ["KEY", "PASSWORD", "SECRET", "TOKEN"];
+        let source = self.sources.get(expanded).filter(|_| !self.is_literal(expanded))?;
+        let mut names = source.split("${").skip(1).filter_map(|rest| rest.split(['}', ':']).next());
+        names.find(|name| name.split('_').any(|word| WORDS.contains(&word)))
+    }
+
     /// Replaces each variable's value with its name, also where an error message has escaped it.
     pub(super) fn redact(&self, text: &str) -> String {
         let mut replacements: Vec<(String, &str)> = Vec::new();

@@ -115,7 +115,8 @@ async fn outside_action(
         Err(error) if matches!(error.status(), Some(404 | 501)) => return Ok(None),
         actions => actions?,
     };
-    let is_meant = |rule: &ApprovalRule| workflow.is(Kind::Workflow, &rule.workflow);
+    let is_meant =
+        |rule: &ApprovalRule| rule.workflow.as_ref().is_some_and(|name| workflow.is(Kind::Workflow, name));
     let users = actions.into_iter().filter(|action| action.approval.as_ref().is_some_and(is_meant));
     Ok(users.map(|action| action.name).find(|name| {
         !file.iter().any(|declared| declared.is(Kind::Action, name))

@@ -17,13 +17,13 @@ use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use super::echo::EchoedSecrets;
+use super::references::DeclaredSecrets;
 use super::template::Fields;
 use crate::JobOwner;
 use crate::channels::{
     DeliveryTiming, EmailAction, McpAction, NativeAction, NatsAction, NoticeAction, TelegramAction,
     WebhookAction,
 };
-use crate::dispatch::CALL_OWNER;
 use crate::outcome::{Failure, FailureCode};
 use crate::retry::later;
 use crate::tables::{JobRecord, NewJob};
@@ -138,6 +138,8 @@ pub(crate) struct Action {
     pub(crate) echoed: EchoedSecrets,
     /// Bytes of memory that its expressions take, about.
     pub(crate) expressions_bytes: usize,
+    /// What the references in a call's prepared request stand for.
+    pub(crate) declared: DeclaredSecrets,
 }
 
 impl Action {
@@ -260,9 +262,8 @@ fn unreadable(error: &serde_json::Error) -> Failure {
 }
 
 impl AttemptInput {
-    /// The input of a call. Nothing replaces an argument, and the caller's content never passes for the node's.
-    pub(crate) fn of_call(job: &JobRecord, arguments: String, now: Timestamp) -> Self {
-        let added = vec![("_call_id".to_owned(), job.job_id.to_string())];
+    /// The input of a call, whose request is already prepared. The caller's content never passes for the node's.
+    pub(crate) fn of_call(job: &JobRecord, now: Timestamp) -> Self {
         Self {
             tenant_id: job.tenant_id,
             job_id: job.job_id,
@@ -270,20 +271,11 @@ impl AttemptInput {
             event_id: job.event_id.to_string(),
             is_node_event: false,
             attempt: job.attempts,
-            source: Arc::new(EventSource {
-                tree_bytes: json_tree_bytes(arguments.as_bytes()),
-                event: arguments,
-                added,
-            }),
+            source: Arc::new(EventSource { event: "{}".to_owned(), tree_bytes: 0, added: Vec::new() }),
             signed_event: None,
             trace: None,
             now,
         }
-    }
-
-    /// A call requires every field that its templates read, and keeps the response.
-    pub(crate) fn is_call(&self) -> bool {
-        self.owner.kind == CALL_OWNER
     }
 
     /// The input of an attempt at a job. Templates name the owner `KIND_id` and `KIND_name`.

@@ -136,7 +136,11 @@ mod tests {
     use crate::outcome::{SNIPPET_BYTES_MAX, snippet};
 
     fn told(secrets: &[&str], body: &str) -> String {
-        let answered = ReceiverAnswer { http_status: Some(200), response: snippet(body.as_bytes()) };
+        let answered = ReceiverAnswer {
+            http_status: Some(200),
+            response: snippet(body.as_bytes()),
+            is_truncated: false,
+        };
         match EchoedSecrets::new(secrets.iter().copied()).masked(Outcome::Delivered(answered)) {
             Outcome::Delivered(answered) => answered.response.unwrap(),
             other => panic!("{other:?}"),

@@ -56,16 +56,12 @@ impl Renderer {
     ) -> Result<T, Failure> {
         // Twice: as JSON, and as values of the template engine.
         let permit = self.reserve(input.tenant_id, 2 * input.source.tree_bytes).await;
-        let (source, is_call) = (Arc::clone(&input.source), input.is_call());
+        let source = Arc::clone(&input.source);
         let rendering = bowline_runtime::compute(move || {
             // The permit lives as long as the work, also after an attempt's time-out.
             let _permit = permit;
             let fields = source.fields()?;
-            let mut rendering = Rendering::new(&fields);
-            if is_call {
-                rendering.require_fields();
-            }
-            work(&mut rendering)
+            work(&mut Rendering::new(&fields))
         });
         let broke_off = |_| Failure::of_event(FailureCode::TemplateFailed, "rendering was aborted");
         rendering.await.map_err(broke_off)?
@@ -81,7 +77,7 @@ impl Renderer {
         read: &BTreeSet<&str>,
         work: impl FnOnce(&mut Rendering<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        if input.is_call() || input.source.event.len() > IN_PLACE_BYTES_MAX {
+        if input.source.event.len() > IN_PLACE_BYTES_MAX {
             return self.render(input, work).await;
         }
         let fields = input.source.fields_named(read)?;

@@ -116,6 +116,15 @@ impl Template {
         names
     }
 
+    /// The values that it reads, as dotted paths such as `order.id`.
+    pub(crate) fn paths(&self) -> Vec<String> {
+        let names = self.names();
+        let mut paths: Vec<_> = self.expressions().flat_map(|expression| expression.cost().paths).collect();
+        // The cost also counts keywords and numbers.
+        paths.retain(|path| names.iter().any(|name| path.split('.').next() == Some(name)));
+        paths
+    }
+
     /// Describes the first filter, test or function that does not exist. The engine notices these only when it reaches them.
     pub(crate) fn unknown_call(&self) -> Option<String> {
         self.expressions().find_map(TemplateExpression::unknown_call)

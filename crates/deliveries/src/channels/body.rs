@@ -50,12 +50,7 @@ impl Body {
         if key == "body_template" && reader.get("body").is_some() {
             reader.refuse("body", "is an alias of body_template: specify only one");
         }
-        let headers = reader.get("headers").and_then(Value::as_object).into_iter().flatten();
-        let content_type = headers.rev().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-        let format = TextFormat::of(
-            content_type.and_then(|(_, value)| value.as_str()),
-            source.as_str().unwrap_or_default(),
-        );
+        let format = TextFormat::declared(reader.get("headers"), source.as_str().unwrap_or_default());
         let tree = if matches!(format, TextFormat::Form) { Self::Form } else { Self::Json };
         let Value::String(text) = source else {
             return reader.json_template(key, source, names).map(|body| tree(Arc::new(body)));
@@ -74,6 +69,16 @@ impl Body {
                 reader.refuse(key, problem);
                 None
             }
+        }
+    }
+
+    /// The content type, unless a header declares one.
+    pub(super) const fn content_type(&self) -> Option<&'static str> {
+        match self {
+            Self::Nothing => None,
+            Self::Event | Self::Json(_) => Some("application/json"),
+            Self::Form(_) => Some("application/x-www-form-urlencoded"),
+            Self::Text(..) => Some("text/plain; charset=utf-8"),
         }
     }
 

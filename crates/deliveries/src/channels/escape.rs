@@ -15,6 +15,12 @@ pub(crate) fn percent(value: &str, out: &mut String) {
     }
 }
 
+/// Escapes for the inside of a JSON string.
+pub(crate) fn json(value: &str, out: &mut String) {
+    let quoted = serde_json::Value::from(value).to_string();
+    out.push_str(&quoted[1..quoted.len() - 1]);
+}
+
 /// The characters that Telegram's MarkdownV2 needs a backslash before, everywhere.
 pub(crate) const MARKDOWN: &str = "_*[]()~`>#+-=|{}.!\\";
 

@@ -4,6 +4,7 @@
 //! under `_meta`, so that a server recognises a repetition. A result that says `isError` is a failure. A server that names the
 //! versions of the protocol which it speaks is called again in the newest common one.
 
+mod call;
 mod stdio;
 mod transport;
 
@@ -23,16 +24,17 @@ use rmcp::transport::StreamableHttpClientTransport;
 use rmcp::transport::streamable_http_client::{StreamableHttpClientTransportConfig, StreamableHttpError};
 use rmcp::{ClientLifecycleMode, ClientServiceExt, RoleClient};
 use serde_json::{Map, Value};
+use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::call::render_mcp_call;
 use self::stdio::StdioServer;
 use self::transport::CheckingClient;
 use super::programs::Programs;
 use super::webhook::{destination_of, plain_address};
 use crate::RequestView;
 use crate::actions::{AttemptInput, JsonTemplate, Renderer, Rendering, SettingsReader};
-use crate::dispatch::RESULT_BYTES_MAX;
 use crate::guard::{GuardedClient, not_sent};
-use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, SNIPPET_BYTES_MAX, beginning};
+use crate::outcome::{Failure, FailureCode, Fault, Progress, ReceiverAnswer, snippet};
 use crate::{FieldProblem, TemplateNames, retry};
 
 const KEYS: [&str; 8] = [
@@ -139,13 +141,8 @@ impl McpAction {
         input: &AttemptInput,
     ) -> Result<ReceiverAnswer, Failure> {
         let arguments = self.render(renderer, input).await?;
-        match tokio::time::timeout(self.time_max, self.call(http, input, arguments)).await {
-            Ok(result) => judged(result?, if input.is_call() { RESULT_BYTES_MAX } else { SNIPPET_BYTES_MAX }),
-            Err(_) => {
-                let problem = format!("no result within {} ms", self.time_max.as_millis());
-                Err(Failure::passing(FailureCode::Timeout, problem))
-            }
-        }
+        let result = self.call(http, input, arguments).await?;
+        judged(&result, |text| ReceiverAnswer { response: snippet(text), ..ReceiverAnswer::default() })
     }
 
     async fn render(&self, renderer: &Renderer, input: &AttemptInput) -> Result<JsonObject, Failure> {
@@ -175,10 +172,17 @@ impl McpAction {
         input: &AttemptInput,
         arguments: JsonObject,
     ) -> Result<CallToolResult, Failure> {
-        let session = self.open(http).await?;
-        let called = self.call_tool(&session, &input.job_id.to_string(), arguments).await;
+        let until = Instant::now() + self.time_max;
+        let late = |what: &str| {
+            let problem = format!("no {what} within {} ms", self.time_max.as_millis());
+            Failure::passing(FailureCode::Timeout, problem)
+        };
+        let session = timeout_at(until, self.open(http)).await.unwrap_or_else(|_| Err(late("session")));
+        let session = session.map_err(|failure| failure.with_progress(Progress::NotSent))?;
+        let called = timeout_at(until, self.call_tool(&session, &input.job_id.to_string(), arguments)).await;
+        // Outside the time limit, so that a slow exit does not lose the result.
         Self::close(session).await;
-        called
+        called.unwrap_or_else(|_| Err(late("result")))
     }
 
     /// A tool of a server on the network, for a caller who brings the arguments.
@@ -306,9 +310,11 @@ fn check_arguments(tree_bytes: usize) -> Result<(), Failure> {
 }
 
 /// The outcome of a tool's result.
-fn judged(result: CallToolResult, bytes_max: usize) -> Result<ReceiverAnswer, Failure> {
-    let text = serde_json::to_vec(&result).unwrap_or_default();
-    let answered = ReceiverAnswer { http_status: None, response: beginning(&text, bytes_max) };
+fn judged(
+    result: &CallToolResult,
+    keep: impl FnOnce(&[u8]) -> ReceiverAnswer,
+) -> Result<ReceiverAnswer, Failure> {
+    let answered = keep(&serde_json::to_vec(result).unwrap_or_default());
     if result.is_error != Some(true) {
         return Ok(answered);
     }

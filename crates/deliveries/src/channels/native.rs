@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_causation::ActionKind;
+use bowline_causation::call::Protocol;
 use serde_json::{Map, Value};
 
-use crate::actions::{AttemptInput, JsonTemplate, Renderer, SettingsReader};
+use crate::actions::{
+    AttemptInput, CallSource, JsonTemplate, RenderedCall, Renderer, Rendering, SettingsReader,
+};
 use crate::outcome::{Failure, FailureCode};
 use crate::{FieldProblem, TemplateNames};
 
@@ -63,20 +66,55 @@ impl NativeAction {
         }
         let rendered = renderer.render(input, move |rendering| {
             rendering.require_fields();
-            let arguments = template.render(rendering);
-            let mut arguments = arguments
-                .map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
-            for name in kind.required() {
-                // As in `entity_id: "{{ order_number }}"`.
-                if arguments[name].is_number() {
-                    arguments[name] = arguments[name].to_string().into();
-                }
-            }
-            if kind == ActionKind::SendToAgent && arguments.get("content").is_none() {
-                arguments["content"] = source.members()?.into_iter().collect();
-            }
-            Ok(arguments)
+            render(kind, &template, rendering, || Ok(source.members()?.into_iter().collect()))
         });
         rendered.await
     }
+}
+
+pub(crate) fn render_native_call(
+    kind: ActionKind,
+    source: &mut CallSource<'_>,
+) -> Result<RenderedCall, String> {
+    let action = NativeAction::parse(kind, source.config, TemplateNames::Stored);
+    let template = action.map_err(|problems| FieldProblem::list(&problems))?.arguments;
+    let mut read = Some(template.paths());
+    let all_arguments = || {
+        read = None;
+        Ok(Value::Object(source.arguments.clone()))
+    };
+    let arguments =
+        render(kind, &template, &mut source.rendering, all_arguments).map_err(|failure| failure.message)?;
+    let target = kind.required().first().and_then(|name| arguments[name].as_str());
+    Ok(RenderedCall {
+        protocol: Protocol::Native,
+        operation: kind.as_str().to_owned(),
+        destination: target.unwrap_or_default().to_owned(),
+        url: None,
+        content_type: None,
+        body: Some(arguments.to_string()),
+        read,
+    })
+}
+
+/// `whole` is the content of a message that has no template.
+fn render(
+    kind: ActionKind,
+    template: &JsonTemplate,
+    rendering: &mut Rendering<'_>,
+    whole: impl FnOnce() -> Result<Value, Failure>,
+) -> Result<Value, Failure> {
+    let arguments = template.render(rendering);
+    let mut arguments =
+        arguments.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+    for name in kind.required() {
+        // As in `entity_id: "{{ order_number }}"`.
+        if arguments[name].is_number() {
+            arguments[name] = arguments[name].to_string().into();
+        }
+    }
+    if kind == ActionKind::SendToAgent && arguments.get("content").is_none() {
+        arguments["content"] = whole()?;
+    }
+    Ok(arguments)
 }

@@ -206,7 +206,7 @@ impl NatsAction {
             true => Some(session.store(&message).await?),
             false => session.publish(&message).await.map(|()| None)?,
         };
-        Ok(ReceiverAnswer { http_status: None, response })
+        Ok(ReceiverAnswer { response, ..ReceiverAnswer::default() })
     }
 }
 

@@ -37,17 +37,29 @@ impl TextFormat {
         }
     }
 
+    /// The format that the `Content-Type` header of these settings declares for a body with this source.
+    pub(super) fn declared(headers: Option<&Value>, source: &str) -> Self {
+        let headers = headers.and_then(Value::as_object).into_iter().flatten();
+        let content_type = headers.rev().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        Self::of(content_type.and_then(|(_, value)| value.as_str()), source)
+    }
+
+    /// Appends a value to the body so far.
+    pub(super) fn escape(&self, value: &str, out: &mut String) {
+        match self {
+            Self::Plain => out.push_str(value),
+            Self::Form => escape::percent(value, out),
+            Self::Xml => xml(value, out),
+            Self::Multipart { delimiter } => multipart(value, delimiter, out),
+        }
+    }
+
     pub(super) fn render(
         &self,
         template: &Template,
         rendering: &mut Rendering<'_>,
     ) -> Result<String, String> {
-        let text = template.render(rendering, |value, out| match self {
-            Self::Plain => out.push_str(value),
-            Self::Form => escape::percent(value, out),
-            Self::Xml => xml(value, out),
-            Self::Multipart { delimiter } => multipart(value, delimiter, out),
-        });
+        let text = template.render(rendering, |value, out| self.escape(value, out));
         let text = text.map_err(|error| error.to_string())?;
         // A boundary cannot be escaped. Counting also finds one that adjacent values spell together.
         if let Self::Multipart { delimiter } = self

@@ -1,7 +1,10 @@
 //! Webhooks: an event, or what a template makes of it, to an address of the user's choice, signed.
 //! Of the receiver's answer the status decides and a snippet is kept; its body is never interpreted.
 
+mod call;
+mod form_fields;
 mod request_template;
+mod url_text;
 mod url_values;
 
 use std::collections::BTreeSet;
@@ -14,14 +17,16 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::{Map, Value};
 
+pub(crate) use self::call::{check_call_body, render_http_call};
 pub(crate) use self::request_template::RequestTemplate;
+use self::url_text::has_dot_segments;
+pub(crate) use self::url_text::{authority_of, origin_of};
 use super::body::Body;
 use super::signature::{SECRETS_MAX, SigningSecret, signature};
 use super::timing::DeliveryTiming;
 use crate::actions::{AttemptInput, Fields, Renderer, Rendering, SettingsReader, Template};
-use crate::dispatch::RESULT_BYTES_MAX;
-use crate::guard::{GuardedClient, HttpRequest};
-use crate::outcome::{Failure, FailureCode, ReceiverAnswer, beginning};
+use crate::guard::{GuardedClient, HttpAnswer, HttpRequest};
+use crate::outcome::{Failure, FailureCode, ReceiverAnswer};
 use crate::{FieldProblem, TemplateNames};
 
 const KEYS: [&str; 14] = [
@@ -162,15 +167,9 @@ impl WebhookAction {
         input: &AttemptInput,
     ) -> Result<HttpRequest, Failure> {
         let (url, body) = self.render(renderer, input).await?;
-        let content_type = match &self.body {
-            Body::Nothing => None,
-            Body::Event | Body::Json(_) => Some("application/json"),
-            Body::Form(_) => Some("application/x-www-form-urlencoded"),
-            Body::Text(..) => Some("text/plain; charset=utf-8"),
-        };
         let body = body.map(String::into_bytes);
         let mut headers = self.headers.clone();
-        if let Some(content_type) = content_type {
+        if let Some(content_type) = self.body.content_type() {
             headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(content_type));
         }
         self.sign(&mut headers, input, body.as_deref().unwrap_or_default());
@@ -187,13 +186,16 @@ impl WebhookAction {
         renderer: &Renderer,
         input: &AttemptInput,
     ) -> Result<ReceiverAnswer, Failure> {
-        let request = self.request(renderer, input).await?;
-        let for_call = input.is_call().then(|| http.with_body_limits(RESULT_BYTES_MAX, self.time_max));
-        let answer = for_call.as_ref().unwrap_or(http).send(request).await?;
-        let mut answered = answer.answered();
-        if input.is_call() {
-            answered.response = beginning(&answer.body, RESULT_BYTES_MAX);
-        }
+        let answer = http.send(self.request(renderer, input).await?).await?;
+        self.outcome_of(&answer, answer.answered(), input)
+    }
+
+    fn outcome_of(
+        &self,
+        answer: &HttpAnswer,
+        answered: ReceiverAnswer,
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
         let status = answer.status.as_u16();
         let is_expected = match self.expected.as_slice() {
             [] => answer.status.is_success(),
@@ -337,11 +339,15 @@ fn address(
     names: TemplateNames<'_>,
     http: &GuardedClient,
 ) -> Option<(Arc<Template>, Url)> {
+    let (template, base) = url_template(reader, names)?;
+    judged(reader, "url", base, http).map(|base| (Arc::new(template), base))
+}
+
+/// The template of the setting `url`, and its scheme, host and port.
+fn url_template(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Option<(Template, Url)> {
     let text = reader.required("url", URL_BYTES_MAX)?;
     let template = reader.template("url", text, names)?;
-    let authority = text.find("://").map_or(0, |at| at + 3);
-    let base_end = text[authority..].find(['/', '?', '#']).map_or(text.len(), |at| authority + at);
-    let (base, rest) = text.split_at(base_end);
+    let (base, rest) = text.split_at(authority_of(text).len());
     if base.contains("{{") {
         reader.refuse("url", "only its path and its query may be templates");
         return None;
@@ -351,20 +357,12 @@ fn address(
         return None;
     }
     match Url::parse(base) {
-        Ok(base) => judged(reader, "url", base, http).map(|base| (Arc::new(template), base)),
+        Ok(base) => Some((template, base)),
         Err(error) => {
             reader.refuse("url", format!("is not a valid URL: {error}"));
             None
         }
     }
-}
-
-/// Whether a path has segments that lead elsewhere, in any of their spellings.
-fn has_dot_segments(address: &str) -> bool {
-    // What the parser leaves out (WHATWG URL, section 4.4).
-    let address = address.trim_matches(|letter| letter <= ' ').replace(['\t', '\n', '\r'], "");
-    let path = address.split(['?', '#']).next().unwrap_or_default().to_ascii_lowercase().replace("%2e", ".");
-    path.split(['/', '\\']).any(|segment| segment == "." || segment == "..")
 }
 
 fn headers(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> HeaderMap {

@@ -20,8 +20,9 @@ use reqwest::{Client, ClientBuilder, Method, Response, StatusCode, Url};
 use tokio::time::{Instant, timeout_at};
 
 use super::addresses::AllowList;
+use super::connect_deadline::{ConnectDeadline, connecting_until};
 use super::transport::{CarriedAnswer, CarriedRequest, Transport};
-use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, snippet};
+use crate::outcome::{Failure, FailureCode, Fault, Progress, ReceiverAnswer, snippet};
 use crate::retry::retry_after;
 
 /// The time limit of connecting.
@@ -97,11 +98,17 @@ pub(crate) struct HttpAnswer {
     pub(crate) body: Vec<u8>,
     /// Whether the body came to its end, or to that limit.
     pub(crate) is_whole: bool,
+    /// Whether an earlier hop responded with a redirect, possibly after acting.
+    pub(crate) is_redirected: bool,
 }
 
 impl HttpAnswer {
     pub(crate) fn answered(&self) -> ReceiverAnswer {
-        ReceiverAnswer { http_status: Some(self.status.as_u16()), response: snippet(&self.body) }
+        ReceiverAnswer {
+            http_status: Some(self.status.as_u16()),
+            response: snippet(&self.body),
+            is_truncated: false,
+        }
     }
 
     /// The longest wait that its `Retry-After` headers ask for.
@@ -124,6 +131,7 @@ impl HttpAnswer {
         };
         let mut failure = Failure::new(FailureCode::HttpStatus, message, fault);
         failure.answered = self.answered();
+        failure.progress = self.is_redirected.then_some(Progress::Accepted);
         failure
     }
 }
@@ -249,7 +257,11 @@ impl GuardedClient {
 
     async fn follow(&self, mut request: HttpRequest, until: Instant) -> Result<HttpAnswer, Failure> {
         for hop in 0.. {
-            let answer = self.send_once(&request, until).await?;
+            let answer = match self.send_once(&request, until).await {
+                Ok(answer) => HttpAnswer { is_redirected: hop > 0, ..answer },
+                Err(failure) if hop > 0 => return Err(failure.with_progress(Progress::Accepted)),
+                Err(failure) => return Err(failure),
+            };
             let Some(next) = redirected(&request, &answer)? else { return Ok(answer) };
             if hop == REDIRECTS_MAX {
                 let problem = format!("more than {REDIRECTS_MAX} redirects");
@@ -284,7 +296,7 @@ impl GuardedClient {
         if let Some(body) = &request.body {
             builder = builder.body(body.clone());
         }
-        let response = timeout_at(until, builder.send()).await.map_err(late)?;
+        let response = timeout_at(until, connecting_until(until, builder.send())).await.map_err(late)?;
         let mut response = response.map_err(|error| not_sent(&error))?;
         let mut body = Vec::new();
         let read = timeout_at(
@@ -293,7 +305,7 @@ impl GuardedClient {
         );
         let is_whole = read.await.unwrap_or(false);
         let headers = std::mem::take(response.headers_mut());
-        Ok(HttpAnswer { status: response.status(), headers, body, is_whole })
+        Ok(HttpAnswer { status: response.status(), headers, body, is_whole, is_redirected: false })
     }
 }
 
@@ -323,7 +335,7 @@ async fn carry(transport: &dyn Transport, request: &HttpRequest) -> Result<HttpA
         answer.map_err(|lost| Failure::passing(FailureCode::ConnectionLost, lost.to_string()))?;
     let status = StatusCode::from_u16(status)
         .map_err(|_| Failure::passing(FailureCode::ConnectionLost, "the response has no HTTP status"))?;
-    Ok(HttpAnswer { status, headers: HeaderMap::new(), body, is_whole: true })
+    Ok(HttpAnswer { status, headers: HeaderMap::new(), body, is_whole: true, is_redirected: false })
 }
 
 fn builder() -> ClientBuilder {
@@ -333,6 +345,7 @@ fn builder() -> ClientBuilder {
         .referer(false)
         .retry(reqwest::retry::never())
         .connect_timeout(CONNECT_TIME_MAX)
+        .connector_layer(ConnectDeadline)
         .pool_idle_timeout(Duration::from_secs(30))
         .pool_max_idle_per_host(64)
         .tcp_nodelay(true)
@@ -365,6 +378,7 @@ fn built(client: &LazyClient, builder: impl FnOnce() -> ClientBuilder) -> Result
             FailureCode::Internal,
             format!("cannot create the HTTP client for deliveries: {cause}"),
         )
+        .with_progress(Progress::NotSent)
     })?;
     Ok(client.get_or_init(|| made))
 }
@@ -408,8 +422,9 @@ pub(crate) fn not_sent(error: &reqwest::Error) -> Failure {
         cause = source;
     }
     let code = match error {
-        error if error.is_timeout() => FailureCode::Timeout,
+        // A connection that times out is both, and nothing was sent over it.
         error if error.is_connect() => FailureCode::Connect,
+        error if error.is_timeout() => FailureCode::Timeout,
         error if error.is_builder() => {
             return Failure::of_action(FailureCode::Request, "cannot build a request from the action");
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bowline_causation::calls::{CallError, CallProblem, CallState};
 use bowline_causation::{ActionError, ActionRequest};
 use bowline_runtime::FAILED_CALL_MARKER;
-use bowline_types::EventId;
+use bowline_types::{EventId, json_value};
 
 use super::attempt::BUSY_PAUSE;
 use super::conclusion::{Conclusion, ReturnReason, cancel, give_back};
@@ -98,22 +98,24 @@ async fn send(
     action: &Action,
     authorization: Authorization,
 ) -> Outcome {
-    let Authorization { permit, arguments, provenance } = authorization;
-    let input = AttemptInput::of_call(job, arguments, context.clock.now());
+    let Authorization { permit, request, provenance } = authorization;
     let Some(native) = action.kind.native() else {
-        return context.actions.deliver(permit, action, &input).await;
+        let input = AttemptInput::of_call(job, context.clock.now());
+        return context.actions.send_call(permit, action, &request, &input).await;
     };
     let Some(automation) = &context.automation else {
         return ActionError::Interrupted(native.kind.unsupported()).into();
     };
-    let arguments = match native.arguments(&context.actions.renderer, &input).await {
-        Ok(arguments) => arguments,
-        Err(failure) => return Outcome::Failed(failure),
+    // A native action has no secrets to escape.
+    let body = request.body.and_then(|body| action.declared.fill(&body, |_, _| {}).ok());
+    let Some(Ok(arguments)) = body.as_deref().map(json_value) else {
+        let problem = "the prepared request has no arguments";
+        return Outcome::Failed(Failure::of_action(FailureCode::Request, problem));
     };
     let request =
         ActionRequest { tenant_id: job.tenant_id, key: EventId::new(job.job_id), provenance, arguments };
     automation.perform(permit, native.kind, &request).await.map_or_else(Outcome::from, |result| {
-        Outcome::Delivered(ReceiverAnswer { http_status: None, response: Some(result.to_string()) })
+        Outcome::Delivered(ReceiverAnswer { response: Some(result.to_string()), ..ReceiverAnswer::default() })
     })
 }
 
@@ -122,6 +124,7 @@ fn attempt_end(outcome: &Outcome, action: &Action, attempts_max: u32) -> Attempt
         destination: Some(action.destination.clone()),
         http_status: answer.http_status,
         result: answer.response.clone(),
+        result_truncated: answer.is_truncated,
     };
     match outcome {
         Outcome::Delivered(answer) => AttemptEnd::Succeeded(response(answer)),

@@ -82,7 +82,7 @@ impl Principal {
     /// # Errors
     /// `INSUFFICIENT_PERMISSIONS`.
     pub fn require(&self, permission: Permission) -> Result<(), ApiError> {
-        if self.permissions.contains(&permission) || self.permissions.contains(&Permission::Admin) {
+        if self.permissions.iter().any(|granted| granted.includes(permission)) {
             return Ok(());
         }
         let message = format!("the credential lacks the `{}` permission", permission.as_str());

@@ -109,6 +109,10 @@ impl Feature {
     pub const INBOUND_ROTATION: Self = Self { name: "inbound_rotation", since: LEVEL_3 };
     /// The checkpoint log, which a restore by version 0.3.0 would rewind.
     pub const CHECKPOINT_LOG: Self = Self { name: "checkpoint_log", since: LEVEL_3 };
+    /// Prepared requests, and the members of an action's definition that version 0.4.0 cannot read. It would reject their approvals.
+    pub const PREPARED_REQUESTS: Self = Self { name: "prepared_requests", since: LEVEL_4 };
+    /// API keys that can only call named actions. Version 0.4.0 would report them as damaged.
+    pub const CALL_KEYS: Self = Self { name: "call_keys", since: LEVEL_4 };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

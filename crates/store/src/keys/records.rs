@@ -82,10 +82,12 @@ pub enum Permission {
     Write,
     /// Register keys and everything else.
     Admin,
+    /// List and call the caller's own named actions, and read or cancel its own calls. `Write` includes it.
+    Call,
 }
 
 impl Permission {
-    /// All of them.
+    /// Those of an administrator, which include `Call`.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
     /// The word in the database, in tokens and on the wire.
@@ -94,12 +96,18 @@ impl Permission {
             Self::Read => "read",
             Self::Write => "write",
             Self::Admin => "admin",
+            Self::Call => "call",
         }
     }
 
     /// The permission of that word.
     pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|p| p.as_str() == word)
+        Self::ALL.into_iter().chain([Self::Call]).find(|p| p.as_str() == word)
+    }
+
+    /// Whether a credential with this permission also has `other`.
+    pub fn includes(self, other: Self) -> bool {
+        self == other || matches!((self, other), (Self::Admin, _) | (Self::Write, Self::Call))
     }
 }
 

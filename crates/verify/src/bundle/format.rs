@@ -21,6 +21,9 @@ pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 /// The format of a bundle with a checkpoint, restore records, erased approvals, named actions' calls, clients' joined events or passkeys.
 pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 
+/// The format of a bundle with a prepared request. An older verifier would report its call as not approved.
+pub const PREPARED_FORMAT: &str = "bowline-proof-bundle/4";
+
 /// A story with everything that is needed to verify it offline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

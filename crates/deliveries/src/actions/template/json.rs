@@ -49,6 +49,11 @@ impl JsonTemplate {
         texts
     }
 
+    /// The values that its templates read ([`Template::paths`]).
+    pub(crate) fn paths(&self) -> Vec<String> {
+        self.texts().into_iter().flat_map(|(_, template)| template.paths()).collect()
+    }
+
     fn gather<'a>(&'a self, path: String, texts: &mut Vec<(String, &'a Template)>) {
         match self {
             Self::Text(template) => texts.push((path, template)),

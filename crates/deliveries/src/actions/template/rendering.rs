@@ -25,6 +25,8 @@ pub(crate) struct Rendering<'a> {
     output_bytes_left: usize,
     work_bytes_left: usize,
     requires_fields: bool,
+    /// What errors call the source of the fields.
+    source: &'static str,
 }
 
 impl<'a> Rendering<'a> {
@@ -35,7 +37,13 @@ impl<'a> Rendering<'a> {
             output_bytes_left: OUTPUT_BYTES_MAX,
             work_bytes_left: WORK_BYTES_MAX,
             requires_fields: false,
+            source: "event",
         }
+    }
+
+    /// A rendering over a call's arguments, which requires every field that it reads.
+    pub(crate) fn of_call(fields: &'a Fields) -> Self {
+        Self { requires_fields: true, source: "call", ..Self::new(fields) }
     }
 
     /// Makes it an error to read a missing field, unless the expression has a `default` or a test for it.
@@ -85,7 +93,7 @@ impl<'a> Rendering<'a> {
             return match (strict, missing) {
                 (Ok(value), _) if !value.is_undefined() => Ok(value),
                 (Err(error), None) => Err(TemplateError(explained(&error))),
-                (_, Some(path)) => Err(TemplateError(format!("the event has no field `{path}`"))),
+                (_, Some(path)) => Err(TemplateError(format!("the {} has no field `{path}`", self.source))),
                 (Ok(_), None) => Err(TemplateError("an expression has no value".to_owned())),
             };
         }

@@ -61,6 +61,7 @@ fn a_text_that_telegram_refuses_is_the_events_fault_and_a_chat_is_the_actions() 
             headers: HeaderMap::new(),
             body: said.to_string().into_bytes(),
             is_whole: true,
+            is_redirected: false,
         };
         let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{description}") };
         assert_eq!(refused.failure.fault, fault, "{description}");
@@ -73,7 +74,7 @@ fn the_header_names_the_wait_if_the_body_does_not() {
         let mut headers = HeaderMap::new();
         headers.insert(reqwest::header::RETRY_AFTER, HeaderValue::from_static("7"));
         let status = reqwest::StatusCode::TOO_MANY_REQUESTS;
-        let answer = HttpAnswer { status, headers, body: body.into(), is_whole: true };
+        let answer = HttpAnswer { status, headers, body: body.into(), is_whole: true, is_redirected: false };
         let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{body}") };
         assert_eq!(refused.failure.fault, Fault::Passing { retry_after: Some(Duration::from_secs(secs)) });
     }

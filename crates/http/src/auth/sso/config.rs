@@ -145,6 +145,8 @@ impl SsoGrant {
             Permission::Read => vec![Permission::Read],
             Permission::Write => vec![Permission::Read, Permission::Write],
             Permission::Admin => Permission::ALL.to_vec(),
+            // A person who signs in is not a caller of named actions.
+            Permission::Call => return None,
         })
     }
 }

@@ -1,0 +1,130 @@
+//! Turns a submitted definition into the next stored one, and decides whether its unsent calls survive.
+//!
+//! They survive only if nothing can change where they go or what they say. The hash of a definition omits its secrets, so a change
+//! that it cannot see gets a hash derived from the previous one.
+
+use bowline_causation::calls::{CallError, CallWorkflow};
+use bowline_deliveries::{ActionDraft, ConfigChange, MASK, conceal_config};
+use bowline_schemas::InputSchema;
+use bowline_store::StoreError;
+use bowline_store::features::{self, Feature};
+use bowline_types::TenantId;
+use bowline_workflow::hash_of;
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::definition::Definition;
+use crate::service::Service;
+use crate::tables::actions::{self, StoredAction, action_id};
+
+/// A valid definition with encrypted secrets, as an administrator sees it.
+pub(crate) struct Revision {
+    pub(crate) action: StoredAction,
+    /// Whether it differs from the stored one, secrets included.
+    pub(crate) is_changed: bool,
+}
+
+impl Service {
+    pub(crate) async fn revise(
+        &self,
+        tenant_id: TenantId,
+        name: String,
+        mut definition: Definition,
+    ) -> Result<Revision, CallError> {
+        definition.resolve_callers();
+        definition.validate(&name)?;
+        check_schema(&definition).await?;
+        let stored = actions::get(&self.engine, tenant_id, &name).await?;
+        let draft = ActionDraft {
+            tenant_id,
+            action_id: action_id(tenant_id, &name),
+            action_type: &definition.action_type,
+            config: &definition.config,
+            secrets: definition.secrets.as_ref(),
+        };
+        let sealed = self.rules.seal(draft, stored.as_ref().map(StoredAction::record).as_ref());
+        let sealed = sealed.map_err(|problem| CallError::invalid(problem.field, problem.problem))?;
+        definition.config = sealed.config;
+        for value in definition.secrets.iter_mut().flat_map(|secrets| secrets.values_mut()) {
+            MASK.clone_into(value);
+        }
+
+        let stored = stored.map(|stored| self.revealed(stored));
+        let is_changed = sealed.change != ConfigChange::Unchanged
+            || stored.as_ref().is_none_or(|stored| stored.definition != definition);
+        // People may have left since the rule was written, which must not prevent the rotation of a secret.
+        if stored.as_ref().is_none_or(|stored| stored.definition.approval != definition.approval) {
+            self.check_reviewers(tenant_id, &definition).await?;
+        }
+        if definition.approval.is_some() && self.approvals().is_err() {
+            return Err(approvals_disabled());
+        }
+        let (hash, version_id) = match stored {
+            Some(stored) if stored.definition.hash() != definition.hash() => {
+                (definition.hash(), Uuid::new_v4())
+            }
+            Some(stored) if sealed.change == ConfigChange::Request => {
+                (hash_of(&[stored.hash]), Uuid::new_v4())
+            }
+            Some(stored) => (stored.hash, stored.version_id),
+            None => (definition.hash(), Uuid::new_v4()),
+        };
+        let action = StoredAction {
+            tenant_id,
+            name,
+            version_id,
+            hash,
+            definition,
+            records_requests: false,
+            sealed: sealed.sealed,
+        };
+        Ok(Revision { action, is_changed })
+    }
+
+    /// The form in which a revision is stored. While a node of version 0.4.0 remains, that is the form of its release.
+    pub(crate) async fn to_store(&self, action: &StoredAction) -> Result<StoredAction, StoreError> {
+        features::require(&self.engine, Feature::NAMED_ACTIONS).await?;
+        match features::require(&self.engine, Feature::PREPARED_REQUESTS).await {
+            Ok(()) => Ok(StoredAction { records_requests: true, ..concealed(action.clone()) }),
+            Err(StoreError::UpgradeIncomplete(_)) if !action.definition.needs_prepared_requests() => {
+                Ok(action.clone())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// An action as an administrator sees it.
+    pub(crate) fn revealed(&self, mut action: StoredAction) -> StoredAction {
+        if action.definition.secrets.is_none() {
+            action.definition.config = self.rules.reveal(action.tenant_id, &action.record());
+        }
+        action
+    }
+
+    async fn check_reviewers(&self, tenant_id: TenantId, definition: &Definition) -> Result<(), CallError> {
+        let Some(rule) = &definition.approval else { return Ok(()) };
+        let CallWorkflow::Review(review) = rule.workflow()? else { return Ok(()) };
+        self.approvals().map_err(|_| approvals_disabled())?.check_review(tenant_id, &review).await
+    }
+}
+
+/// An action as every other reader sees it.
+pub(crate) fn concealed(mut action: StoredAction) -> StoredAction {
+    let definition = &mut action.definition;
+    if definition.secrets.is_none() {
+        definition.config = conceal_config(&definition.action_type, &definition.config);
+    }
+    action
+}
+
+async fn check_schema(definition: &Definition) -> Result<(), CallError> {
+    let Some(schema) = &definition.input_schema else { return Ok(()) };
+    let text = json!(schema).to_string();
+    let compiled = bowline_runtime::compute(move || InputSchema::compile(&text).map(drop)).await;
+    let compiled = compiled.map_err(|error| StoreError::Internal(error.to_string()))?;
+    compiled.map_err(|problem| CallError::invalid("input_schema", problem))
+}
+
+fn approvals_disabled() -> CallError {
+    CallError::invalid("approval", "requires the setting `approvals.enabled`")
+}

@@ -1,0 +1,104 @@
+//! The workflow that `approval: {role: …}` stands for in a named action: one review, which approves or rejects.
+//!
+//! It is never published, so nobody can edit it or start other requests under it. Each request carries it in its first event, as
+//! every request carries its workflow.
+
+use bowline_causation::calls::Review;
+use uuid::Uuid;
+
+use crate::definition::{Definition, Outcome, State, Transition};
+use crate::people::MACHINE;
+use crate::record::Roles;
+
+/// The workflow ID of its requests. No published workflow has it.
+pub(super) const WORKFLOW_ID: Uuid = Uuid::nil();
+
+const DRAFT: u8 = 0;
+const REVIEW: u8 = 1;
+const APPROVED: u8 = 10;
+const REJECTED: u8 = 11;
+const EXPIRED: u8 = 12;
+
+pub(super) fn workflow(review: &Review) -> Definition {
+    let mut states = vec![
+        State { is_initial: true, ..state(DRAFT, "Draft") },
+        State {
+            escalate_to: review.expiry_hours.map(|_| EXPIRED),
+            escalation_hours: review.expiry_hours,
+            ..state(REVIEW, "Review")
+        },
+        final_state(APPROVED, "Approved", Outcome::Approved),
+        final_state(REJECTED, "Rejected", Outcome::Rejected),
+    ];
+    if review.expiry_hours.is_some() {
+        states.push(final_state(EXPIRED, "Expired", Outcome::Expired));
+    }
+    let transitions = vec![
+        Transition { from_state: DRAFT, ..decision("Submit", REVIEW, MACHINE) },
+        Transition { quorum: review.quorum, ..decision("Approve", APPROVED, &review.role) },
+        decision("Reject", REJECTED, &review.role),
+    ];
+    let definition = Definition {
+        name: format!("Review by {}", review.role),
+        description: String::new(),
+        states,
+        transitions,
+        sla_days: 7,
+        escalation_days: 14,
+        on_chain: false,
+        fields: Vec::new(),
+        require_version: false,
+        distinct_approvers: false,
+        require_passkey: false,
+        document_roles: Roles::new(),
+        explicit_outcomes: false,
+    };
+    definition.with_resolved_outcomes()
+}
+
+fn state(id: u8, name: &str) -> State {
+    State {
+        id,
+        name: name.to_owned(),
+        is_initial: false,
+        is_terminal: false,
+        outcome: Outcome::default(),
+        escalate_to: None,
+        sla_hours: None,
+        escalation_hours: None,
+    }
+}
+
+fn final_state(id: u8, name: &str, outcome: Outcome) -> State {
+    State { is_terminal: true, outcome, ..state(id, name) }
+}
+
+fn decision(name: &str, to_state: u8, role: &str) -> Transition {
+    Transition {
+        from_state: REVIEW,
+        to_state,
+        name: name.to_owned(),
+        required_roles: Roles::from([role.to_owned()]),
+        conditions: Vec::new(),
+        quorum: 1,
+        four_eyes: true,
+        needs_wallet: false,
+        approvers: None,
+        requester_only: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_review_is_a_valid_workflow() {
+        for quorum in [1, 3] {
+            for expiry_hours in [None, Some(1), Some(24 * 365)] {
+                let review = Review { role: "FINANCE".to_owned(), quorum, expiry_hours };
+                assert_eq!(workflow(&review).problems(), [], "{review:?}");
+            }
+        }
+    }
+}

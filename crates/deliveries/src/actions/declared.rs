@@ -1,0 +1,144 @@
+//! Where the settings of a named action may refer to its declared secrets.
+//!
+//! All other text of such a definition reaches approvers and proofs, so a setting that is always a credential must be a reference.
+//! The scheme, host, port and program never are.
+
+use std::collections::BTreeSet;
+
+use bowline_causation::ActionKind;
+use serde_json::{Map, Value};
+
+use super::references::{DeclaredSecrets, SECRETS, computes_with_secrets, is_secret_name, parse_references};
+use crate::FieldProblem;
+use crate::channels::{authority_of, percent_encode};
+use crate::outcome::Failure;
+
+const SECRETS_MAX: usize = 32;
+const SECRET_BYTES_MAX: usize = 8_192;
+
+/// Settings that end up in headers.
+const IN_HEADERS: [&str; 3] = ["headers", "auth_token", "signing_secrets"];
+/// The other settings that are the same for every call.
+const CONSTANTS: [&str; 2] = ["server_url", "args"];
+/// Settings that are rendered for each call.
+const TEMPLATES: [&str; 4] = ["url", "body", "body_template", "arguments_template"];
+
+/// A header whose name contains one of these holds a credential.
+const CREDENTIAL_WORDS: [&str; 8] =
+    ["authorization", "cookie", "token", "secret", "password", "api-key", "api_key", "apikey"];
+
+pub(super) fn is_credential_header(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    CREDENTIAL_WORDS.iter().any(|word| name.contains(word))
+}
+
+pub(super) fn validate(
+    action_type: &str,
+    config: &Map<String, Value>,
+    secrets: &DeclaredSecrets,
+) -> Result<(), FieldProblem> {
+    validate_values(action_type, secrets)?;
+    for (setting, value) in config {
+        for (path, source) in texts(setting, value) {
+            if let Some(problem) = reference_problem(setting, &path, source, secrets) {
+                return Err(FieldProblem::new(format!("config.{path:.200}"), problem));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The settings with the secrets' values wherever no template is rendered.
+pub(super) fn fill_constants(
+    config: &Map<String, Value>,
+    secrets: &DeclaredSecrets,
+) -> Result<Map<String, Value>, Failure> {
+    let mut config = config.clone();
+    for setting in IN_HEADERS.into_iter().chain(CONSTANTS) {
+        let values: Vec<&mut Value> = match config.get_mut(setting) {
+            Some(Value::Array(items)) => items.iter_mut().collect(),
+            Some(Value::Object(members)) => members.values_mut().collect(),
+            other => other.into_iter().collect(),
+        };
+        for value in values {
+            let Value::String(source) = value else { continue };
+            let text = parse_references(source);
+            *source = match setting {
+                "server_url" => secrets.fill(&text, percent_encode)?,
+                _ => secrets.fill(&text, |value, out| out.push_str(value))?,
+            };
+        }
+    }
+    Ok(config)
+}
+
+/// The secrets whose value is part of a call's destination or content.
+pub(super) fn used_outside_headers(config: &Map<String, Value>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for (setting, value) in config.iter().filter(|(setting, _)| !IN_HEADERS.contains(&setting.as_str())) {
+        for (_, source) in texts(setting, value) {
+            names.extend(parse_references(source).secrets().map(str::to_owned));
+        }
+    }
+    names
+}
+
+fn validate_values(action_type: &str, secrets: &DeclaredSecrets) -> Result<(), FieldProblem> {
+    if secrets.0.len() > SECRETS_MAX {
+        return Err(FieldProblem::new(SECRETS, format!("is limited to {SECRETS_MAX} entries")));
+    }
+    if ActionKind::parse(action_type).is_some() && !secrets.0.is_empty() {
+        return Err(FieldProblem::new(SECRETS, "must be empty, because a native action writes to the log"));
+    }
+    for (name, value) in &secrets.0 {
+        let field = format!("{SECRETS}.{name:.64}");
+        if !is_secret_name(name) {
+            let problem = "its name must have 1 to 64 letters, digits or `_`, and not start with a digit";
+            return Err(FieldProblem::new(field, problem));
+        }
+        if !(1..=SECRET_BYTES_MAX).contains(&value.len()) {
+            return Err(FieldProblem::new(field, format!("must have 1 to {SECRET_BYTES_MAX} bytes")));
+        }
+    }
+    Ok(())
+}
+
+fn reference_problem(setting: &str, path: &str, source: &str, secrets: &DeclaredSecrets) -> Option<String> {
+    let text = parse_references(source);
+    if computes_with_secrets(&text) {
+        return Some("a secret can only be inserted as `{{ secrets.NAME }}`".to_owned());
+    }
+    if let Some(name) = text.secrets().find(|name| !secrets.0.contains_key(*name)) {
+        return Some(format!("refers to `{name}`, which `secrets` does not declare"));
+    }
+    if text.secrets().next().is_none() {
+        let is_credential = match path.strip_prefix("headers.") {
+            Some(header) => is_credential_header(header),
+            None => IN_HEADERS.contains(&setting),
+        };
+        let problem = "is a credential, which approvers would see; declare it in `secrets`, and insert it with \
+                       `{{ secrets.NAME }}`";
+        return is_credential.then(|| problem.to_owned());
+    }
+    if ![&IN_HEADERS[..], &CONSTANTS, &TEMPLATES].iter().any(|settings| settings.contains(&setting)) {
+        return Some("cannot be a secret".to_owned());
+    }
+    let is_url = ["url", "server_url"].contains(&setting);
+    (is_url && authority_of(source).contains("{{"))
+        .then(|| "the scheme, host and port cannot be secret".to_owned())
+}
+
+/// Every string in a setting, with its path.
+fn texts<'a>(path: &str, value: &'a Value) -> Vec<(String, &'a str)> {
+    match value {
+        Value::String(text) => vec![(path.to_owned(), text.as_str())],
+        Value::Array(items) => {
+            let items = items.iter().enumerate();
+            items.flat_map(|(index, item)| texts(&format!("{path:.200}[{index}]"), item)).collect()
+        }
+        Value::Object(members) => {
+            members.iter().flat_map(|(name, member)| texts(&format!("{path:.200}.{name}"), member)).collect()
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,275 @@
+//! Validates and encrypts the settings of named actions, and decides who sees which of them.
+//!
+//! A definition that declares its secrets is public apart from their values. One that does not could have a secret in any text,
+//! so all of its settings are encrypted, and only administrators read them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bowline_causation::ActionKind;
+use bowline_types::TenantId;
+use serde_json::{Map, Value};
+use uuid::Uuid;
+use zeroize::Zeroizing;
+
+use super::declared::{self, is_credential_header};
+use super::references::{DeclaredSecrets, SECRETS};
+use super::secrets::{HARMLESS_HEADERS, put_back, take_out};
+use super::vault::{SecretBinding, Secrets};
+use super::{Actions, MASK, TemplateNames, goes_elsewhere, object};
+use crate::channels::{check_call_body, origin_of};
+use crate::outcome::{Failure, FailureCode};
+use crate::tables::ActionRecord;
+use crate::{Deliveries, FieldProblem};
+
+/// The entry of the encrypted secrets that holds all settings of a definition without declared secrets.
+const WHOLE_CONFIG: &str = "config";
+
+/// The rules of named actions' settings.
+#[derive(Debug, Clone)]
+pub struct NamedActionRules(pub(super) Arc<Actions>);
+
+/// The settings that an administrator submits. It has no `Debug`, because it holds secrets.
+#[derive(Clone, Copy)]
+pub struct ActionDraft<'a> {
+    /// The organization.
+    pub tenant_id: TenantId,
+    /// The ID to which the secrets are bound.
+    pub action_id: Uuid,
+    /// `rest`, `mcp` or a native action.
+    pub action_type: &'a str,
+    /// The settings.
+    pub config: &'a Map<String, Value>,
+    /// The secrets by name, if the definition declares them. A mask keeps the stored value.
+    pub secrets: Option<&'a BTreeMap<String, String>>,
+}
+
+/// Valid settings, ready to be stored.
+#[derive(Debug)]
+pub struct SealedAction {
+    /// The settings as an administrator sees them.
+    pub config: Map<String, Value>,
+    /// The encrypted secrets.
+    pub sealed: Option<Vec<u8>>,
+    /// How they differ from the stored ones.
+    pub change: ConfigChange,
+}
+
+/// How an edit changes an action's settings and secrets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigChange {
+    /// Not at all.
+    Unchanged,
+    /// Only in credentials that are sent in headers.
+    Credentials,
+    /// In a way that can change where a call goes or what it says.
+    Request,
+}
+
+/// Decrypted settings.
+#[derive(PartialEq)]
+pub(super) struct OpenConfig {
+    /// It has references if there are declared secrets, and otherwise the secrets themselves.
+    pub(super) config: Map<String, Value>,
+    pub(super) declared: Option<DeclaredSecrets>,
+}
+
+impl Deliveries {
+    /// The rules of named actions' settings.
+    pub fn named_action_rules(&self) -> NamedActionRules {
+        NamedActionRules(Arc::clone(&self.0.actions))
+    }
+}
+
+impl NamedActionRules {
+    /// Validates settings and encrypts their secrets. `before` is the action that they replace.
+    ///
+    /// # Errors
+    /// The first invalid field.
+    pub fn seal(
+        &self,
+        draft: ActionDraft<'_>,
+        before: Option<&ActionRecord>,
+    ) -> Result<SealedAction, FieldProblem> {
+        let ActionDraft { tenant_id, action_id, action_type, .. } = draft;
+        // Settings that cannot be decrypted can still be replaced.
+        let previous = before.and_then(|before| self.0.open(tenant_id, before).ok());
+        let open = match draft.secrets {
+            Some(secrets) => {
+                let declared = resolve_masks(secrets, draft.config, previous.as_ref())?;
+                declared::validate(action_type, draft.config, &declared)?;
+                OpenConfig { config: draft.config.clone(), declared: Some(declared) }
+            }
+            None => {
+                let before = before.map(|before| ActionRecord {
+                    config: Value::Object(self.reveal(tenant_id, before)).to_string(),
+                    ..before.clone()
+                });
+                let config =
+                    self.0.whole(tenant_id, &Value::Object(draft.config.clone()), before.as_ref())?;
+                OpenConfig { config, declared: None }
+            }
+        };
+        let sendable = open.sendable().map_err(|failure| FieldProblem::new("config", failure.message))?;
+        if let Err(mut problems) = self.0.parse(tenant_id, action_type, &sendable, TemplateNames::Any) {
+            return Err(problems.swap_remove(0));
+        }
+        if action_type == "rest" {
+            check_call_body(&open.config)?;
+        }
+        let change = previous.map_or(ConfigChange::Request, |previous| open.change_from(&previous));
+        let (config, secrets) = open.split();
+        let sealed = self.0.vault.seal(SecretBinding { tenant_id, action_id }, &secrets);
+        let sealed = sealed.map_err(|problem| FieldProblem::new(SECRETS, problem))?;
+        Ok(SealedAction { config, sealed, change })
+    }
+
+    /// The stored settings as an administrator sees them. If they cannot be decrypted, the concealed ones are all that is left.
+    pub fn reveal(&self, tenant_id: TenantId, record: &ActionRecord) -> Map<String, Value> {
+        match self.0.open(tenant_id, record) {
+            Ok(open) => open.split().0,
+            Err(_) => {
+                let mut config = object(&record.config).unwrap_or_default();
+                config.remove(SECRETS);
+                config
+            }
+        }
+    }
+}
+
+impl ActionRecord {
+    /// The text of [`Self::config`] for a named action.
+    pub fn named_config(config: &Map<String, Value>, declares_secrets: bool) -> String {
+        let mut config = config.clone();
+        if declares_secrets {
+            // No trigger can have this setting.
+            config.insert(SECRETS.to_owned(), Value::Bool(true));
+        }
+        Value::Object(config).to_string()
+    }
+}
+
+/// Masks every text that could hold a secret in the settings of a definition that declares none.
+pub fn conceal_config(action_type: &str, config: &Map<String, Value>) -> Map<String, Value> {
+    let targets = ActionKind::parse(action_type).map_or(&[][..], ActionKind::required);
+    let conceal = |name: &str, value: &Value| match (name, value) {
+        (_, Value::Null | Value::Bool(_) | Value::Number(_)) => value.clone(),
+        ("method" | "command" | "tool_name" | "retry_secs" | "expected_status_codes", _) => value.clone(),
+        _ if targets.contains(&name) => value.clone(),
+        ("url" | "server_url", Value::String(url)) => match origin_of(url) {
+            origin if url.trim_end_matches('/') == origin => value.clone(),
+            origin => format!("{origin}/{MASK}").into(),
+        },
+        ("headers", Value::Object(headers)) => {
+            let is_harmless = |name: &str| HARMLESS_HEADERS.contains(&name.to_ascii_lowercase().as_str());
+            let shown = |(name, value): (&String, &Value)| {
+                (name.clone(), if is_harmless(name) { value.clone() } else { MASK.into() })
+            };
+            Value::Object(headers.iter().map(shown).collect())
+        }
+        _ => MASK.into(),
+    };
+    config.iter().map(|(name, value)| (name.clone(), conceal(name, value))).collect()
+}
+
+impl Actions {
+    /// Decrypts the settings of any stored action.
+    pub(super) fn open(&self, tenant_id: TenantId, record: &ActionRecord) -> Result<OpenConfig, Failure> {
+        let binding = SecretBinding { tenant_id, action_id: record.action_id };
+        let secrets = self.vault.open(binding, record.sealed.as_deref());
+        let secrets =
+            secrets.map_err(|problem| Failure::of_action(FailureCode::SecretsUnreadable, problem))?;
+        let text = secrets.get(WHOLE_CONFIG).map_or(record.config.as_str(), |text| text.as_str());
+        let mut config =
+            object(text).map_err(|problem| Failure::of_action(FailureCode::ActionUnreadable, problem))?;
+        if config.remove(SECRETS).is_none() {
+            put_back(&mut config, &secrets);
+            return Ok(OpenConfig { config, declared: None });
+        }
+        let declared = secrets
+            .into_iter()
+            .filter_map(|(place, value)| Some((place.strip_prefix("secrets.")?.to_owned(), value)));
+        Ok(OpenConfig { config, declared: Some(DeclaredSecrets(declared.collect())) })
+    }
+}
+
+impl OpenConfig {
+    /// The settings as a channel reads them.
+    pub(super) fn sendable(&self) -> Result<Map<String, Value>, Failure> {
+        match &self.declared {
+            Some(secrets) => declared::fill_constants(&self.config, secrets),
+            None => Ok(self.config.clone()),
+        }
+    }
+
+    /// The settings that an administrator sees, and what must be encrypted.
+    fn split(self) -> (Map<String, Value>, Secrets) {
+        let Self { mut config, declared } = self;
+        let secrets = match declared {
+            Some(DeclaredSecrets(values)) => {
+                values.into_iter().map(|(name, value)| (format!("secrets.{name}"), value)).collect()
+            }
+            None => {
+                let mut secrets = take_out(&mut config);
+                let whole = Zeroizing::new(Value::Object(config.clone()).to_string());
+                secrets.insert(WHOLE_CONFIG.to_owned(), whole);
+                secrets
+            }
+        };
+        (config, secrets)
+    }
+
+    fn change_from(&self, previous: &Self) -> ConfigChange {
+        if self == previous {
+            ConfigChange::Unchanged
+        } else if self.without_credentials() == previous.without_credentials() {
+            ConfigChange::Credentials
+        } else {
+            ConfigChange::Request
+        }
+    }
+
+    /// What is left without the values that can be rotated under a waiting call.
+    fn without_credentials(&self) -> Self {
+        let mut config = self.config.clone();
+        if let Some(secrets) = &self.declared {
+            let in_request = declared::used_outside_headers(&config);
+            let mut declared = secrets.clone();
+            declared.0.retain(|name, _| in_request.contains(name));
+            return Self { config, declared: Some(declared) };
+        }
+        config.remove("auth_token");
+        config.remove("signing_secrets");
+        // Another header, such as `Stripe-Account`, can choose the receiver.
+        if let Some(Value::Object(headers)) = config.get_mut("headers") {
+            headers.retain(|name, _| !is_credential_header(name));
+        }
+        Self { config, declared: None }
+    }
+}
+
+/// The submitted secrets, with the stored value for each mask.
+fn resolve_masks(
+    submitted: &BTreeMap<String, String>,
+    config: &Map<String, Value>,
+    previous: Option<&OpenConfig>,
+) -> Result<DeclaredSecrets, FieldProblem> {
+    let mut secrets = DeclaredSecrets::default();
+    for (name, value) in submitted {
+        let mut value = Zeroizing::new(value.clone());
+        if *value == MASK {
+            let field = format!("{SECRETS}.{name:.64}");
+            if let Some(setting) = previous.and_then(|previous| goes_elsewhere(&previous.config, config)) {
+                let problem =
+                    format!("{MASK} is not accepted when {setting} changes: provide the actual secret");
+                return Err(FieldProblem::new(field, problem));
+            }
+            let stored = previous.and_then(|previous| previous.declared.as_ref()?.0.get(name));
+            let missing =
+                || FieldProblem::new(field, format!("{MASK} refers to a secret that does not exist"));
+            value = stored.ok_or_else(missing)?.clone();
+        }
+        secrets.0.insert(name.clone(), value);
+    }
+    Ok(secrets)
+}

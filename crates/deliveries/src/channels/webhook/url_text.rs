@@ -1,0 +1,25 @@
+//! Reads parts of a URL from its text, which may be a template.
+//!
+//! A parser would reject the template, or normalize away what these functions look for.
+
+use reqwest::Url;
+
+/// The text up to the path, the query or the fragment.
+pub(crate) fn authority_of(url: &str) -> &str {
+    let host = url.find("://").map_or(0, |at| at + 3);
+    let end = url[host..].find(['/', '?', '#']).map_or(url.len(), |at| host + at);
+    &url[..end]
+}
+
+/// The scheme, host and port, or nothing if the text has none.
+pub(crate) fn origin_of(url: &str) -> String {
+    Url::parse(authority_of(url)).map(|url| url.origin().ascii_serialization()).unwrap_or_default()
+}
+
+/// Whether a path has segments that lead elsewhere, in any of their spellings.
+pub(super) fn has_dot_segments(address: &str) -> bool {
+    // What the parser leaves out (WHATWG URL, section 4.4).
+    let address = address.trim_matches(|letter| letter <= ' ').replace(['\t', '\n', '\r'], "");
+    let path = address.split(['?', '#']).next().unwrap_or_default().to_ascii_lowercase().replace("%2e", ".");
+    path.split(['/', '\\']).any(|segment| segment == "." || segment == "..")
+}
