@@ -1,8 +1,8 @@
 //! The node as an MCP server over streamable HTTP. Each agent whose manifest has `mcp` is a tool, and so is each named action
 //! that lists the client.
 //!
-//! The server keeps no sessions: every request is authorized by its own API key and sees one organization. Listing needs read
-//! permission, and calling needs write permission.
+//! The server keeps no sessions: every request is authorized by its own API key and sees one organization. Listing agents needs
+//! read permission, and calling them write permission. The `call` permission reaches only the client's named actions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,24 +71,28 @@ pub(super) async fn serve(
     RawBody(body): RawBody,
 ) -> Result<Response, ApiError> {
     node_access.require_known_origin(&parts.headers)?;
-    member.any(Permission::Read)?;
+    let may = |permission| member.principal.require(permission).is_ok();
+    let is_call_only = may(Permission::Call) && !may(Permission::Read);
+    let permission = if is_call_only { Permission::Call } else { Permission::Read };
+    member.any(permission)?;
     let open = match state.open() {
         Err(_) if access.automation.calls().is_some() => None,
         _ => Some(Arc::clone(state.writable().await?)),
     };
-    let origin = Open::client(member.one(Permission::Read)?, &member);
+    let origin = Open::client(member.one(permission)?, &member);
     // Applies the node's limits on JSON before the library parses the body.
     parse_json::<IgnoredAny>(&body)?;
     let (caller, via) = client_caller(member.principal.agent_id, member.who());
     let tools = open.as_ref().map(|open| open.host.tools().clone());
-    let actions = member.one(Permission::Write).ok().map(|tenant_id| ActionTools {
+    let actions = member.one(Permission::Call).ok().map(|tenant_id| ActionTools {
         access,
         tools,
         tenant_id,
         caller,
         via,
     });
-    let server = Server { agents: open.map(|open| AgentTools { open, origin }), actions };
+    let agents = if is_call_only { None } else { open.map(|open| AgentTools { open, origin }) };
+    let server = Server { agents, actions };
     // The credential already protects against DNS rebinding, and the node may have any host name.
     let mut config = StreamableHttpServerConfig::default().disable_allowed_hosts();
     (config.legacy_session_mode, config.max_request_body_bytes) = (false, body.len());
@@ -110,9 +114,9 @@ pub(super) async fn serve(
 
 #[derive(Clone)]
 struct Server {
-    /// `None` if this process hosts none.
+    /// `None` if this process hosts none, or the credential can only call named actions.
     agents: Option<AgentTools>,
-    /// `None` without write permission.
+    /// `None` without the `call` or `write` permission.
     actions: Option<ActionTools>,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct ActionAccess {
     pub(super) waiting: WaitingRequests,
 }
 
-/// The actions of one client with write permission.
+/// The actions of one client that may call.
 #[derive(Clone)]
 pub(super) struct ActionTools {
     pub(super) access: ActionAccess,

@@ -46,6 +46,9 @@ pub(crate) struct CreateOptions {
     /// Also allow tenant administration
     #[arg(long)]
     admin: bool,
+    /// Allow only calling the named actions that list the agent, and following those calls
+    #[arg(long, conflicts_with_all = ["admin", "read_only", "stores"])]
+    call_only: bool,
     /// Requests and events per minute [default: the tenant's limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate_limit: Option<u32>,
@@ -119,7 +122,7 @@ async fn tenant(context: &Context, named: Option<TenantId>) -> Result<TenantId, 
 }
 
 async fn create(context: &Context, options: CreateOptions) -> Outcome {
-    let body = json!({
+    let mut body = json!({
         "tenantId": tenant(context, options.tenant).await?,
         "storeIds": options.stores,
         "readOnly": options.read_only,
@@ -127,6 +130,10 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
         "expiresAt": options.expires_at,
         "rateLimit": options.rate_limit,
     });
+    // Earlier releases reject an unknown member.
+    if options.call_only {
+        body["callOnly"] = true.into();
+    }
     let agent = options.agent.id(context.data())?.to_string();
     let call = Call::post(&["api", "v1", "agents", &agent, "api-keys"], &body)?;
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };

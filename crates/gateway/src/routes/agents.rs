@@ -5,6 +5,7 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal};
+use bowline_store::features::{self, Feature};
 use bowline_store::{ApiKeyRecord, Permission, SequencerKeyRecord, key_successions};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::Hash;
@@ -38,6 +39,9 @@ pub(super) struct ApiKeyRequest {
     /// Also grant the `admin` permission for the tenant.
     #[serde(default)]
     admin: bool,
+    /// Grant only the `call` permission: the key can call the named actions that list its agent, and nothing else.
+    #[serde(default)]
+    call_only: bool,
     /// When the key expires, RFC 3339. Defaults to the expiry of the creating credential, and cannot be later.
     #[schema(value_type = Option<String>, format = "date-time")]
     expires_at: Option<Timestamp>,
@@ -93,6 +97,9 @@ pub(super) async fn create_api_key(
     if request.read_only && request.admin {
         return Err(refuse("readOnly and admin are mutually exclusive"));
     }
+    if request.call_only && (request.read_only || request.admin || !request.store_ids.is_empty()) {
+        return Err(refuse("callOnly cannot be combined with readOnly, admin or storeIds"));
+    }
     if request.expires_at.is_some_and(|end| end <= api.line.clock.now()) {
         return Err(refuse("expiresAt: the key would already be expired"));
     }
@@ -133,8 +140,12 @@ pub(super) async fn create_api_key(
     let permissions = match (request.read_only, request.admin) {
         (true, _) => vec![Permission::Read],
         (_, true) => Permission::ALL.to_vec(),
+        _ if request.call_only => vec![Permission::Call],
         _ => vec![Permission::Read, Permission::Write],
     };
+    if request.call_only {
+        features::require(&api.line.store.engine(), Feature::CALL_KEYS).await?;
+    }
     let key = ApiKeySecret::generate(tenant_id)
         .map_err(|error| ApiError::new(Code::InternalError, error.to_string()).for_agents())?;
     let rate_limit = request.rate_limit;

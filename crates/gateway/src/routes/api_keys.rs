@@ -70,7 +70,7 @@ pub(super) struct ApiKey {
     /// The agent that it is bound to.
     #[schema(value_type = Option<String>, format = "uuid")]
     agent_id: Option<AgentId>,
-    /// The granted permissions: any of `read`, `write` and `admin`.
+    /// The granted permissions: any of `read`, `write`, `admin` and `call`.
     permissions: Vec<&'static str>,
     /// The stores that it can access; all of the tenant's if empty.
     #[schema(value_type = Vec<String>)]
