@@ -315,7 +315,9 @@ def episode_alone_a_failover_that_loses_an_attempt_does_not_repeat_it(org):
     for node in site.nodes:
         node.start()
     replace_standby(site)
-    org.api("POST", f"calls/{declined['id']}/retry", {})
+    # Once the sender's evidence has arrived, the call is already unknown, and cannot be retried.
+    status, response = org.request("POST", f"calls/{declined['id']}/retry", {})
+    check(status == 200 or "would not deduplicate" in str(response), f"the retry has failed: {response}")
     ends(org, declined, "unknown")
     yield
     sent(receiver, 1)
