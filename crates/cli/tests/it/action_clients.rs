@@ -35,6 +35,8 @@ mod external {
 
 const CALLERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/callers");
 const SETTINGS: &str = include_str!("../../../../examples/refund/node.yaml");
+/// What `bowline init` of version 0.4.0 wrote, which must keep working. The README's test runs the current file.
+const RELEASED_FILE: &str = include_str!("../callers/released-refund.yaml");
 const PASSWORD: &str = "at least twelve characters";
 const PAY_KEY: &str = "the-payment-providers-key";
 /// Runs the MCP server `$1`, and appends each message to the file `$2` before the server gets it.
@@ -43,7 +45,7 @@ const MCP_RECORDER: &str = r#"while IFS= read -r line; do
     printf '%s\n' "$line"
 done | node "$1" stdio"#;
 
-/// A node with the refund project, a reviewer and an agent's `write` key.
+/// A node with the released refund project, a reviewer and an agent's `write` key.
 pub(crate) struct Project {
     site: Arc<TestSite>,
     node: Node,
@@ -56,6 +58,7 @@ pub(crate) struct Project {
 impl Project {
     pub(crate) async fn start(site: &Arc<TestSite>, settings: &str) -> Self {
         bowline(&site.path(""), &["init", "refunds"]).await.must(0);
+        site.write("refunds/bowline.yaml", RELEASED_FILE);
         let mut project = Self {
             site: Arc::clone(site),
             node: site.node("node").config(settings).start().await,

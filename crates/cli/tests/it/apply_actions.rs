@@ -15,6 +15,7 @@ on_both! {
     apply_actions {
         a_dry_run_finds_what_would_fail,
         only_what_a_file_created_is_pruned,
+        names_and_secrets_are_checked,
         a_writer_cannot_bypass_the_purchase_approval,
     }
 }
@@ -82,6 +83,25 @@ pub(crate) async fn a_dry_run_finds_what_would_fail(site: Arc<TestSite>) {
     let refunds = std::fs::read_to_string(site.path("refunds/bowline.yaml")).unwrap();
     let rotated = apply(&refunds.replace("${PAY_KEY}", "${PAY_KEY}2"), "").await;
     assert_eq!(names(&rotated, "resources", "updated"), ["refund"]);
+}
+
+pub(crate) async fn names_and_secrets_are_checked(site: Arc<TestSite>) {
+    let project = Project::start(&site, SETTINGS).await;
+    let current = include_str!("../../../../examples/refund/bowline.yaml");
+    let apply = async |file: &str| {
+        site.write("current.yaml", file);
+        project.admin("apply -f current.yaml").await
+    };
+    assert!(apply(current).await.must(2).stderr.contains("bowline keys generate --name support"));
+    let disclosing = current.replace("/refunds", "/refunds?key=${PAY_KEY}");
+    assert!(apply(&disclosing).await.must(2).stderr.contains("would disclose the value of PAY_KEY"));
+
+    let clients = format!("{current}    clients: {{support: {}}}\n", uuid::Uuid::new_v4());
+    assert_eq!(names(&apply(&clients).await, "resources", "updated"), ["refund"]);
+    // Another machine has no agent of that name, and keeps the stored one.
+    assert_eq!(names(&apply(current).await, "resources", "unchanged"), ["refund"]);
+    let listed = project.admin("actions list --output table").await.must(0).stdout.clone();
+    assert!(listed.contains("role FINANCE") && listed.contains("client:support"), "{listed}");
 }
 
 pub(crate) async fn only_what_a_file_created_is_pruned(site: Arc<TestSite>) {

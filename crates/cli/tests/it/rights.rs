@@ -22,8 +22,8 @@ const JWT_SECRET: &str = "a secret of at least thirty-two bytes";
 const TABLE: &str = include_str!("../../../../docs/reference/rights.md");
 
 /// The table's columns.
-const CREDENTIALS: [&str; 8] =
-    ["none", "read", "write", "one store", "admin of one store", "admin", "other admin", "node"];
+const CREDENTIALS: [&str; 9] =
+    ["none", "call", "read", "write", "one store", "admin of one store", "admin", "other admin", "node"];
 
 /// A tenant with one of each thing that a route may be about.
 pub(crate) struct Tenant {
@@ -85,6 +85,7 @@ impl Tenant {
     fn token(&self, node: &Api, column: &str) -> Option<Api> {
         let other_store = StoreId::random().to_string();
         let (perms, stores) = match column {
+            "call" => ("call", ""),
             "read" => ("read", ""),
             "write" => ("read,write", ""),
             "one store" => ("read,write", other_store.as_str()),
@@ -118,6 +119,7 @@ impl Tenant {
         let (tenant_id, request) = match column {
             "none" => return node.without_key(),
             "node" => return node.clone(),
+            "call" => (tenant_id, json!({"callOnly": true})),
             "read" => (tenant_id, json!({"readOnly": true})),
             "write" => (tenant_id, json!({})),
             "one store" => (tenant_id, json!({"storeIds": other_store})),

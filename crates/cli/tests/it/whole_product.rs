@@ -47,7 +47,7 @@ const SQLITE_CLUSTER: Run =
 const POSTGRES_CLUSTER: Run = Run {
     topology: "postgres-cluster",
     selection: "--ci --only failed_call purchases disabled_endpoint an_edit_runs only_approved doubtful edits_and \
-                bypassed passkey imported control. a_restore_repeats_no_waiting",
+                bypassed passkey imported control. prepared. a_restore_repeats_no_waiting",
 };
 const WITNESSED_CLUSTER: Run = Run { topology: "postgres-cluster", selection: "--only witnesses." };
 const RUNS: [Run; 6] =

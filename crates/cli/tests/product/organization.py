@@ -12,6 +12,7 @@ from receiver import LOST, Receiver
 
 SECRET = "test-only-inbound-secret"
 JOURNAL = "626f776c-696e-8000-8000-616374696f6e"
+APPROVALS = "626f776c-696e-8000-8000-617070726f76"
 ENDED = ("succeeded", "dead", "cancelled")
 
 
@@ -118,12 +119,37 @@ class Organization:
         steps = self.site.cli("verify", "bundle", file, "--sequencer-key", key)["steps"]
         return {(steps[step["cause"]]["event_type"], step["event_type"]) for step in steps[1:]}
 
+    def compare_requests(self):
+        """Each received request is the one that its call recorded, and that a person approved if the call needed it.
+
+        An erased or lost call has no record to compare with. No episode puts a secret into a URL or a body.
+        """
+        calls = {call["call_id"]: call for event in self.events("action.requested") if (call := event.get("payload"))}
+        approved = {
+            data["_call"]["id"]: data["_call"]
+            for event in self.events("approval.approved", APPROVALS)
+            if "_call" in (data := (event.get("payload") or {}).get("data", {}))
+        }
+        for receiver in self.call_receivers:
+            for received in (request for request in receiver.requests if request.key in calls):
+                call = calls[received.key]
+                prepared = call["details"]["request"]
+                if received.key in approved:
+                    check(approved[received.key]["details"]["request"] == prepared, f"another request was approved: {call}")
+                method, target, body = received.wire
+                content = prepared["content"]
+                expected = (prepared["operation"], "".join(content["url"]), "".join(content.get("body", [])))
+                arrived = (method, receiver.url.rstrip("/") + target, body)
+                check(arrived == expected, f"{arrived} arrived, but {expected} was permitted")
+
     def audit(self):
         """After an episode: nothing is running, and funding the account pays nothing that was reported as ended."""
         self.drain()
         for receiver in self.call_receivers:
             keys = Counter(request.key for request in receiver.requests if request.status in (200, LOST))
             check(receiver.deduplicates or max(keys.values(), default=0) <= 1, f"a call took effect twice: {keys}")
+        if self.call_receivers:
+            self.compare_requests()
         if not self.contract:
             return
         # An account's transactions execute in order, so any that is left over comes before this last payment.

@@ -5,6 +5,7 @@ import json
 import threading
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl
 
 from deployment import WAIT_SECS
 
@@ -17,6 +18,8 @@ class Request:
     key: str
     body: object
     status: int
+    #: The method, the target and the body as they arrived.
+    wire: tuple[str, str, str]
 
 
 class Receiver:
@@ -45,10 +48,13 @@ class Receiver:
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         receiver = self.server.receiver
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        text = self.rfile.read(int(self.headers.get("Content-Length", "0"))).decode()
+        is_form = self.headers["Content-Type"] == "application/x-www-form-urlencoded"
+        body = dict(parse_qsl(text)) if is_form else json.loads(text or "null")
         with receiver.lock:
             status = receiver.script.pop(0) if receiver.script else receiver.status
-            receiver.requests.append(Request(self.headers["Idempotency-Key"] or self.headers["webhook-id"], body, status))
+            key = self.headers["Idempotency-Key"] or self.headers["webhook-id"]
+            receiver.requests.append(Request(key, body, status, (self.command, self.path, text)))
             receiver.site.log(f"{receiver.url} received {receiver.requests[-1]}")
         receiver.gate.wait(WAIT_SECS)
         if status != LOST:
@@ -59,6 +65,8 @@ class Handler(BaseHTTPRequestHandler):
                 self.send_header("Retry-After", "1")
                 self.end_headers()
                 self.wfile.write(b"{}")
+
+    do_DELETE = do_POST
 
     def log_message(self, *_):
         pass

@@ -19,8 +19,9 @@ APPROVED = ["action.requested", "approval.started", "approval.transition", "appr
 
 def define(org, receiver, name="refund", path="", **more):
     org.call_receivers.add(receiver)
-    config = {"url": receiver.url + path, "headers": {"Authorization": f"Bearer {uuid.uuid4()}"}, "retry_secs": [0] * 5}
-    org.api("PUT", f"actions/{name}", {**action("rest", **config), "callers": ["client:*"], **more})
+    config = {"url": receiver.url + path, "headers": {"Authorization": "Bearer {{ secrets.key }}"}, "retry_secs": [0] * 5}
+    definition = {**action("rest", **config), "secrets": {"key": str(uuid.uuid4())}, "callers": ["client:*"]}
+    org.api("PUT", f"actions/{name}", {**definition, **more})
 
 
 def writer(org):

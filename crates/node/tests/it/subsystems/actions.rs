@@ -39,10 +39,21 @@ async fn start_with_review(database: &TestDatabase, receiver: &Receiver) -> Rig 
     rig
 }
 
-pub(super) async fn require_review(rig: &Rig, receiver: &Receiver) {
+/// Starts a node with approvals, and the person `reviewer` with the role `APPROVER`.
+pub(super) async fn start_with_reviewer(database: &TestDatabase) -> Rig {
+    let rig = Rig::start_with(database, |config| config.approvals.enabled = true).await;
+    add_reviewer(&rig).await;
+    rig
+}
+
+async fn add_reviewer(rig: &Rig) {
     let reviewer =
         json!({ "login": "reviewer", "password": PASSWORD, "name": "Reviewer", "roles": ["APPROVER"] });
     rig.admin.post("/approvals/api/v1/users", reviewer).await.success();
+}
+
+pub(super) async fn require_review(rig: &Rig, receiver: &Receiver) {
+    add_reviewer(rig).await;
     let workflow = json!({
         "name": "Review",
         "states": [
@@ -69,7 +80,7 @@ fn reviewed_refund() -> Value {
     })
 }
 
-async fn approve(rig: &Rig, call_id: &str) {
+pub(super) async fn approve(rig: &Rig, call_id: &str) {
     let approval_id = text(&rig.until_step(call_id, "approval.started").await["entity_id"]);
     let credentials =
         json!({ "login": "reviewer", "password": PASSWORD, "organizationId": rig.stream.tenant_id });
@@ -81,7 +92,7 @@ async fn approve(rig: &Rig, call_id: &str) {
 }
 
 /// Sends an MCP request and returns its result, which arrives as JSON or as a server-sent event.
-async fn mcp(client: &Client, method: &str, params: Value) -> Value {
+pub(super) async fn mcp(client: &Client, method: &str, params: Value) -> Value {
     let message = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
     let request =
         client.request(Method::POST, "/api/v1/mcp").header("accept", "application/json, text/event-stream");

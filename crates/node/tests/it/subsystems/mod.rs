@@ -29,10 +29,13 @@ macro_rules! on_both_stores {
 mod actions;
 mod call_costs;
 mod call_faults;
+mod call_keys;
+mod call_outcomes;
 mod causation;
 mod checkpoints;
 mod erasure;
 mod inbound;
+mod prepared_requests;
 mod receiver;
 mod rig;
 mod stories;

@@ -27,6 +27,10 @@ pub(crate) struct Receiver {
 /// A recorded request.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
+    /// The method and the target, such as `GET /a?b=c`.
+    pub(crate) line: String,
+    /// The body as text.
+    pub(crate) text: String,
     /// Keyed by lowercase name.
     pub(crate) headers: HashMap<String, String>,
     /// Null unless the body is JSON.
@@ -101,8 +105,7 @@ impl Receiver {
 
 /// Returns `None` once the client has closed the connection.
 async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<Request> {
-    // The request line is not recorded.
-    read_line(connection).await?;
+    let line = read_line(connection).await?.rsplit_once(' ')?.0.to_owned();
     let mut headers = HashMap::new();
     loop {
         let line = read_line(connection).await?;
@@ -112,7 +115,8 @@ async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<Request> 
     let length: usize = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     connection.read_exact(&mut body).await.ok()?;
-    Some(Request { headers, body: serde_json::from_slice(&body).unwrap_or_default() })
+    let text = String::from_utf8_lossy(&body).into_owned();
+    Some(Request { line, text, headers, body: serde_json::from_slice(&body).unwrap_or_default() })
 }
 
 async fn read_line(connection: &mut BufReader<TcpStream>) -> Option<String> {

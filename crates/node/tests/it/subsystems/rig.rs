@@ -267,7 +267,11 @@ impl Client {
         options["tenantId"] = json!(tenant_id);
         let created =
             self.post(&format!("/api/v1/agents/{}/api-keys", Uuid::new_v4()), options).await.success();
-        Self { http: self.http.clone(), origin: self.origin.clone(), key: text(&created["apiKey"]) }
+        self.with_key(text(&created["apiKey"]))
+    }
+
+    pub(crate) fn with_key(&self, key: String) -> Self {
+        Self { http: self.http.clone(), origin: self.origin.clone(), key }
     }
 
     pub(crate) async fn get(&self, path: &str) -> Response {

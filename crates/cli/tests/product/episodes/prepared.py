@@ -1,0 +1,58 @@
+"""Prepared requests and their callers: reviews by role, call-only keys, revocation and protected destinations.
+
+The organization's audit compares each received request with the approved one.
+"""
+
+import uuid
+from collections.abc import Iterator
+
+from deployment import check
+from organization import Organization, action, trigger
+
+from episodes.actions import call, define, ends, submit, writer
+from episodes.stories import APPROVE, decide, sign_in
+
+BY_ROLE = {"role": "APPROVER", "expires": "7d"}
+
+
+def call_only_key(org: Organization, agent_id: str) -> tuple[dict[str, str], str]:
+    """The headers of a new key, and its prefix."""
+    made = org.api("POST", f"agents/{agent_id}/api-keys", {"tenantId": org.id, "callOnly": True})
+    return {"X-API-Key": made["apiKey"]}, made["keyHashPrefix"]
+
+
+def episode_the_approved_request_arrives(org: Organization) -> Iterator[None]:
+    receiver = org.receiver()
+    person = sign_in(org)
+    form = {"Content-Type": "application/x-www-form-urlencoded"}
+    define(org, receiver, "purge", approval=BY_ROLE, config={"method": "DELETE", "url": receiver.url + "records"})
+    define(org, receiver, "charge", approval=BY_ROLE, config={"url": receiver.url + "c/{{ id }}", "headers": form})
+    check(submit(org, "none", {}, "charge")[0] == 400, "a call that makes no request was accepted")
+    for name, arguments in [("purge", {"ids": [7]}), ("charge", {"id": "c 1", "metadata": {"order": "o&1"}})]:
+        made = submit(org, name, arguments, name)[1]["data"]
+        yield
+        decide(org, made["approval_id"], APPROVE, person)
+        yield
+        ends(org, made, "succeeded")
+        org.proven(made["id"])
+    check(receiver.effects() == [{"ids": [7]}, {"metadata[order]": "o&1"}], f"it received {receiver.effects()}")
+
+
+def episode_a_caller_has_no_way_around(org: Organization) -> Iterator[None]:
+    receiver = org.receiver()
+    person = sign_in(org)
+    agent_id = str(uuid.uuid4())
+    stolen, prefix = call_only_key(org, agent_id)
+    define(org, receiver, approval=BY_ROLE, callers=["client:support"], clients={"support": agent_id})
+    bypass = trigger("bypass", "x", action("rest", url=receiver.url))
+    for headers in (stolen, writer(org)[1]):
+        check(org.request("POST", "triggers", bypass, headers)[0] == 403, "a trigger reaches a guarded receiver")
+    forged = call(org, 1, headers=stolen)
+    yield
+    org.api("DELETE", f"api-keys/{prefix}?tenant_id={org.id}")
+    genuine = call(org, 2, headers=call_only_key(org, agent_id)[0])
+    yield
+    check(ends(org, forged, "cancelled")["error"]["code"] == "CALLER_REMOVED", "the revocation is not the reason")
+    decide(org, genuine["approval_id"], APPROVE, person)
+    ends(org, genuine, "succeeded")
+    check(receiver.effects() == [{"amount": 2}], f"it received {receiver.effects()}")
