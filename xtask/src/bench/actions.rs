@@ -211,7 +211,9 @@ impl Bench<'_> {
         let example = fs::read_to_string(self.root.join("examples/refund/bowline.yaml"))?;
         fs::write(
             folder.join("bowline.yaml"),
-            example.replace("    callers:", "    open_calls_max: 1000000\n    callers:"),
+            example
+                .replace("    callers:", "    open_calls_max: 1000000\n    callers:")
+                .replace("client:support", "client:*"),
         )?;
         for line in ["approvals add-person reviewer --roles FINANCE", "apply -f bowline.yaml"] {
             let mut command = Command::new(&self.binary);
