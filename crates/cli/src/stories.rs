@@ -127,15 +127,19 @@ async fn list(context: &Context, organization: Option<TenantId>, options: ListOp
     }
     let rows = all.data.iter().map(|story| {
         let entity = format!("{} {}", story.entity_type, story.entity_id);
+        let mut outcomes: Vec<_> =
+            story.calls.iter().rev().map(|call| format!("{} {}", call.action, call.state.as_str())).collect();
+        outcomes.dedup();
         [
             story.id.to_string(),
             story.status.as_str().to_owned(),
             story.event_type.clone(),
             entity,
             story.updated_at.to_string(),
+            outcomes.join(", "),
         ]
     });
-    output::table(["id", "status", "first event", "entity", "updated"], rows)?;
+    output::table(["id", "status", "first event", "entity", "updated", "calls"], rows)?;
     for story in all.data.iter().filter(|story| !story.problems.is_empty()) {
         output::line(&format!("\n{}", story.id))?;
         print_problems(&story.problems)?;

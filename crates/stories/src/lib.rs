@@ -19,7 +19,7 @@ mod status;
 mod story;
 
 pub use control::{CancelledStory, RetriedStory};
-pub use list::{StoryList, StorySummary};
+pub use list::{StoryCall, StoryList, StorySummary};
 pub use part::StoriesPart;
 pub use routes::{StoryDelivery, StoryStep, StoryView};
 pub use status::{StoryProblem, StoryStatus};

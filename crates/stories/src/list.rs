@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use bowline_causation::calls::CallFilter;
+use bowline_causation::calls::{CallFilter, CallState};
 use bowline_causation::work::{Work, WorkMark};
 use bowline_causation::{Automation, Journal, names};
 use bowline_http::{AnswerRoom, ApiError, Member, Params, limit};
 use bowline_store::{Permission, ReadQuery, StoreError, StoredEvent, StreamHead};
-use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use crate::status::{
     APPROVAL_STARTED, FAILED_CALLS, Progress, ProgressReader, RUNNING_CALLS, StoryProblem, StoryStatus,
@@ -30,6 +31,7 @@ use crate::story::{PAYLOAD_BYTES_MAX, Story};
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 /// Entries that are read at a time.
 const BATCH_ENTRIES: usize = 64;
+const CALLS_MAX: usize = 20;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -83,6 +85,23 @@ pub struct StorySummary {
     pub updated_at: Timestamp,
     /// Up to 20 of its problems.
     pub problems: Vec<StoryProblem>,
+    /// Up to 20 of its calls, newest first. They say how an idle story has turned out.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub calls: Vec<StoryCall>,
+}
+
+/// A named action's call within a story.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct StoryCall {
+    /// The call.
+    pub id: Uuid,
+    /// The action's name.
+    pub action: String,
+    /// The call's state.
+    #[schema(value_type = String)]
+    pub state: CallState,
 }
 
 struct Search<'a> {
@@ -205,7 +224,7 @@ impl Search<'_> {
         let newest =
             progress.work.iter().filter(|work| StoryStatus::of(work) == status).map(|work| work.mark).max();
         if newest >= Some(mark) && self.seen.insert(story.key()) && newest == Some(mark) {
-            self.offer(StorySummary::of(&story, &progress));
+            self.offer_story(&story, &progress).await?;
         }
         Ok(())
     }
@@ -277,17 +296,40 @@ impl Search<'_> {
             && self.seen.insert(story.key())
         {
             let progress = self.reader.read(&story).await?;
-            self.offer(StorySummary::of(&story, &progress));
+            self.offer_story(&story, &progress).await?;
         }
         Ok(())
     }
 
-    fn offer(&mut self, story: StorySummary) {
-        if self.query.status.is_none_or(|status| status == story.status)
-            && self.query.event_type.as_ref().is_none_or(|event_type| *event_type == story.event_type)
+    async fn offer_story(&mut self, story: &Story, progress: &Progress) -> Result<(), ApiError> {
+        let mut summary = StorySummary::of(story, progress);
+        if !self.is_wanted(&summary) {
+            return Ok(());
+        }
+        if let Some(calls) = self.reader.automation.calls()
+            && story.events().any(|step| step.envelope.event_type == names::ACTION_REQUESTED)
         {
+            let filter = CallFilter { story_id: Some(story.id()), limit: CALLS_MAX, ..CallFilter::default() };
+            let listed = calls.list(story.tenant_id, filter).await;
+            let listed =
+                listed.map_err(|error| ApiError::new(Code::ServiceUnavailable, error.to_string()))?;
+            for call in listed {
+                summary.calls.push(StoryCall { id: call.id, action: call.action, state: call.state });
+            }
+        }
+        self.found.push(summary);
+        Ok(())
+    }
+
+    fn offer(&mut self, story: StorySummary) {
+        if self.is_wanted(&story) {
             self.found.push(story);
         }
+    }
+
+    fn is_wanted(&self, story: &StorySummary) -> bool {
+        self.query.status.is_none_or(|status| status == story.status)
+            && self.query.event_type.as_ref().is_none_or(|event_type| *event_type == story.event_type)
     }
 
     async fn heads(&self, store_id: StoreId) -> Result<Vec<StreamHead>, StoreError> {
@@ -330,6 +372,7 @@ impl StorySummary {
                 .map(|step| step.receipt.sequenced_at)
                 .fold(receipt.sequenced_at, Ord::max),
             problems: progress.problems(),
+            calls: Vec::new(),
         }
     }
 
@@ -346,6 +389,7 @@ impl StorySummary {
             started_at: at,
             updated_at: at,
             problems: progress.problems(),
+            calls: Vec::new(),
         }
     }
 }

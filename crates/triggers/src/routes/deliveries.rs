@@ -104,6 +104,9 @@ pub struct Delivery {
     /// Whether a dead or cancelled delivery may nevertheless have taken effect, so that its outcome is unknown.
     #[serde(default)]
     pub may_have_executed: bool,
+    /// Whether it sends a named action's call, which has the same `id`. `trigger_id` then identifies no trigger.
+    #[serde(default)]
+    pub is_call: bool,
     /// The event.
     #[schema(value_type = String, format = "uuid")]
     pub event_id: EventId,
@@ -237,6 +240,12 @@ pub(super) async fn flag_execution(state: &TriggerRoutes, delivery: &mut Deliver
         Some(ActionKind::Named) | None => may_have_reached_receiver(state, delivery).await?,
         Some(_) => state.journal.has_result(tenant_id, call_id).await?,
     };
+    // The job's error describes one attempt, and an earlier one or a restore can leave the call in doubt.
+    if delivery.may_have_executed
+        && let Some(error) = &mut delivery.last_error
+    {
+        *error = error.replace(bowline_runtime::FAILED_CALL_MARKER, "see `bowline calls show`");
+    }
     Ok(())
 }
 
@@ -455,6 +464,7 @@ pub(super) fn summary(record: &JobRecord) -> Delivery {
         ended_at: record.ended_at,
         last_error: reason.or_else(|| record.last_error.clone()),
         may_have_executed: false,
+        is_call: job.owner.kind == bowline_deliveries::dispatch::CALL_OWNER,
         event_id: job.event_id,
         stream: job.stream,
         sequence_number: job.sequence_number,
