@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::definition::{Definition, InferredOutcome};
+use crate::definition::{Definition, InferredOutcome, Outcome};
 use crate::instance::Named;
 use crate::passkey::Countersignature;
 use crate::registration::{Sent, Settled};
@@ -257,9 +257,9 @@ impl Action {
         };
         match self {
             Self::Start { title, .. } => format!("began `{title}`"),
-            Self::Transition { to_state, comment: None } => format!("decided for {}", state(to_state)),
+            Self::Transition { to_state, comment: None } => describe_transition(*to_state, definition),
             Self::Transition { to_state, comment: Some(comment) } => {
-                format!("decided for {}: {comment}", state(to_state))
+                format!("{}: {comment}", describe_transition(*to_state, definition))
             }
             Self::Withdraw => "took the decision back".to_owned(),
             Self::Comment { text } => format!("said: {text}"),
@@ -285,6 +285,32 @@ impl Action {
             }
             Self::Settle { settled, .. } => settled.to_string(),
         }
+    }
+}
+
+/// What a person did by taking a transition. The record names only its target, so that decides the verb.
+fn describe_transition(to_state: u8, definition: Option<&Definition>) -> String {
+    let (Some(definition), Some(state)) = (definition, definition.and_then(|known| known.state(to_state)))
+    else {
+        return format!("chose state {to_state}");
+    };
+    let name = &state.name;
+    let ended = |verb: &str| {
+        if name.eq_ignore_ascii_case(verb) { format!("{verb} it") } else { format!("{verb} it (`{name}`)") }
+    };
+    let initial = definition.initial().map(|state| state.id);
+    let incoming = || definition.transitions.iter().filter(|rule| rule.to_state == to_state);
+    match definition.outcome_of(to_state) {
+        Some(Outcome::Approved) => ended("approved"),
+        Some(Outcome::Rejected) => ended("rejected"),
+        Some(Outcome::Cancelled) => ended("cancelled"),
+        Some(Outcome::Expired | Outcome::Undetermined) => ended("closed"),
+        None if incoming().any(|rule| rule.quorum > 1) => format!("voted to move it to `{name}`"),
+        None if state.is_initial => format!("sent it back to `{name}`"),
+        None if incoming().all(|rule| Some(rule.from_state) == initial) => {
+            format!("submitted it to `{name}`")
+        }
+        None => format!("moved it to `{name}`"),
     }
 }
 

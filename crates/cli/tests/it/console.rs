@@ -276,7 +276,7 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
     browser
         .open(&format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer approved in state Bought")
         .await;
-    browser.until_told("decided for Bought").await;
+    browser.until_told("approved it (Bought)").await;
 
     // The node has kept its rates since it began, and a page shows them at once.
     browser.open("#/home", "The node is ready").await;

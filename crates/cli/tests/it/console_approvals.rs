@@ -45,7 +45,7 @@ async fn take(browser: &mut Browser, id: &str, verb: &str, shown: &str) {
     browser.press(&format!("{verb}…")).await;
     browser.press(verb).await;
     browser.until_headed(&format!("{HOSTILE} {shown}")).await;
-    browser.until_told(&format!("decided for {shown}: {HOSTILE}")).await;
+    browser.until_told(&format!("{} it: {HOSTILE}", shown.to_lowercase())).await;
 }
 
 pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {

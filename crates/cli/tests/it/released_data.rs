@@ -265,6 +265,8 @@ pub(crate) fn losses(released: &Value, current: &Value, pointer: &str, volatile:
             .enumerate()
             .flat_map(|(index, value)| child(&index.to_string(), value, new.get(index)))
             .collect(),
+        // The sentence about a transition has been reworded.
+        (Value::String(old), Value::String(_)) if old.starts_with("decided for ") => Vec::new(),
         _ => vec![format!("{pointer} was {released}, is {current}")],
     }
 }
