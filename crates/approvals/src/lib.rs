@@ -13,6 +13,7 @@ extern crate bowline_route_macros as utoipa;
 mod archive;
 mod attempts;
 mod caller;
+pub mod card;
 mod casper;
 mod chapters;
 mod checks;

@@ -188,7 +188,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
 }
 
 /// Replaces the general advice for an HTTP status with advice that fits approvals.
-fn with_advice(failure: Failure) -> Failure {
+fn with_advice(mut failure: Failure) -> Failure {
+    if failure.code.as_deref() == Some("VERSION_CONFLICT") && failure.origin != Origin::Local {
+        failure.cause = "nothing was recorded, because someone else made a change first".to_owned();
+    }
     let reason = match &failure.origin {
         Origin::Response { reason } => reason.as_deref(),
         // The command has given more specific advice.

@@ -1,7 +1,8 @@
-//! Checks one request against the people of its organization, and against reorgs.
+//! Checks one request against the people of its organization, against reorgs, and against the state of its call.
 //!
 //! People are read in growing pages, and only until enough approvers are found.
 
+use bowline_causation::call::bound_call;
 use bowline_causation::gate::{Effect, Verdict};
 use bowline_causation::{Automation, names};
 use bowline_runtime::compute;
@@ -14,6 +15,8 @@ use crate::instance::Instance;
 use crate::people::Person;
 
 const FIRST_PAGE_PEOPLE: usize = 100;
+const UNCHECKED_CALL: &str =
+    "The call could not be checked for warnings, such as a revoked key of its caller.";
 
 impl Desk {
     /// The reason, if an action started this open request for a cause that a chain has retracted.
@@ -34,6 +37,22 @@ impl Desk {
             Verdict::Go(_) => None,
             Verdict::Wait { reason, .. } => Some(reason),
             Verdict::Stop(reason) => Some(reason.to_string()),
+        })
+    }
+
+    /// What an approver should know about the call of an open request. A failed check is itself a warning, so that the request
+    /// stays readable.
+    pub(crate) async fn call_warnings(&self, tenant_id: TenantId, instance: &Instance) -> Vec<String> {
+        if instance.outcome().is_some() {
+            return Vec::new();
+        }
+        let Some(call_id) = bound_call(instance.id, &instance.data) else { return Vec::new() };
+        let Some(calls) = self.0.automation.get().and_then(Automation::calls) else {
+            return vec![UNCHECKED_CALL.to_owned()];
+        };
+        calls.warnings(tenant_id, call_id).await.unwrap_or_else(|error| {
+            tracing::warn!(component = "approvals", %call_id, %error, "Failed to check a call for warnings");
+            vec![UNCHECKED_CALL.to_owned()]
         })
     }
 

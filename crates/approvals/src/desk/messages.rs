@@ -296,9 +296,11 @@ impl Desk {
         let digest = digest_or_empty(&due);
         let DigestRow { tenant_id, person_id, .. } = due;
         let sent_at = digest.sent_at;
+        let is_urgent = digest.is_urgent();
         let job = self.message(tenant_id, person_id, digest).await?;
         let is_sent = job.is_some();
-        let sent_at = if is_sent { Some(self.now()) } else { sent_at };
+        // An urgent message starts no pause, or adding a passkey would delay the requests for which it was added.
+        let sent_at = if is_sent && !is_urgent { Some(self.now()) } else { sent_at };
         let emptied = payload(&Digest { sent_at, ..Digest::default() });
         let row = DigestRow { tenant_id, person_id, digest: emptied, due_at: None };
         self.write_digests(lease, vec![row], None, job).await?;
@@ -349,11 +351,16 @@ impl Desk {
         if digest.notices.is_empty() {
             return Ok(None);
         }
+        let mut warnings = HashMap::new();
+        for request in &readable {
+            warnings.insert(request.id, self.call_warnings(tenant_id, request).await);
+        }
         let action = sender.action_to(&mailbox.email);
         // The id is derived from the news, so a repetition makes no second message.
         let job_id = Uuid::new_v5(&person_id.uuid(), &last.number.to_be_bytes());
         let (name, email, console_url) = (&caller.actor.name, &mailbox.email, self.0.config.console_url());
-        let message = digest.message(&Recipient { tenant_id, name, email, console_url, readable: &readable });
+        let message =
+            digest.message(&Recipient { tenant_id, name, email, console_url, readable: &readable, warnings });
         Ok(Some(NewJob {
             job_id,
             tenant_id,

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::caller::{AllowedTransition, Caller, Permissions};
+use crate::card::{Card, amount_of};
 use crate::fields::Field;
 use crate::instance::{Document, Instance, Named, Seat, SummaryLine, Vote};
 use crate::registration::{Registration, ShownRegistration};
@@ -40,7 +41,7 @@ pub struct Approval {
     pub workflow_hash: Hash,
     /// The data that conditions are evaluated against.
     pub data: Value,
-    /// The member `amount` or `total` of the data, formatted with its currency.
+    /// The member `amount` or `total` of the data, formatted with its currency. Absent if it is in doubt; `card` says why.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub amount: Option<String>,
     /// For an open request, a sentence such as `1 of 2 approvals, waiting for Finance`.
@@ -95,7 +96,10 @@ pub struct Approval {
     /// The workflow's fields. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<Field>>,
-    /// The data as labelled text. Absent in lists.
+    /// What to show to a person who decides. Absent in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<Card>,
+    /// The data as labelled text, in which different values can look alike. Prefer `card`. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Vec<SummaryLine>>,
     /// Why nobody can approve it. Reported when one request is read, and in lists with `blocked=true`. A deactivated
@@ -148,10 +152,19 @@ impl Approval {
         self.status == "DRAFT"
     }
 
-    /// The approval with its fields and summary.
+    /// The approval with its fields, card and summary.
     pub(super) fn detailed(caller: &Caller, instance: Instance) -> Self {
-        let (fields, summary) = (Some(instance.definition.fields.clone()), Some(instance.summary()));
-        Self { fields, summary, seats: instance.seats(), ..Self::of(caller, instance) }
+        Self {
+            fields: Some(instance.definition.fields.clone()),
+            card: Some(Card::of(&instance)),
+            summary: Some(instance.summary()),
+            seats: instance.seats(),
+            ..Self::of(caller, instance)
+        }
+    }
+
+    pub(super) fn with_warnings(self, warnings: &[String]) -> Self {
+        Self { card: self.card.map(|card| card.with_warnings(warnings)), ..self }
     }
 
     pub(super) fn with_blocked_reason(self, blocked_reason: Option<String>) -> Self {
@@ -178,11 +191,12 @@ impl Approval {
             data_hash: instance.data_hash(),
             blocked_reason: instance.hold().map(|hold| hold.to_string()),
             concerns: instance.concerns(),
-            amount: instance.amount(),
+            amount: amount_of(&instance),
             progress: instance.progress(),
             reassigned_to: instance.reassigned_to,
             restored_at: None,
             fields: None,
+            card: None,
             summary: None,
             seats: Vec::new(),
             id: instance.id,

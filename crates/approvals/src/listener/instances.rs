@@ -102,11 +102,13 @@ async fn one(
     room.reserve(SHOWN_BYTES).await?;
     let instance = desk.instance(&caller, id).await?;
     let blocked_reason = desk.blocked_reason(caller.tenant_id, &instance).await?;
+    let warnings = desk.call_warnings(caller.tenant_id, &instance).await;
     let etag = [(header::ETAG, format!("\"{}\"", instance.version))];
     Ok((
         etag,
         done(
             Approval::detailed(&caller, instance)
+                .with_warnings(&warnings)
                 .with_blocked_reason(blocked_reason)
                 .with_restore(desk.restored_at()),
         ),

@@ -1,21 +1,28 @@
 //! A person's next message: the notices that it collects, and its text. It has no I/O.
 //!
-//! A link has no token and decides nothing, so its reader must sign in. People's text is kept on one line, so that it cannot
-//! pass for a field or a link of the message.
+//! A link has no token and decides nothing, so its reader must sign in. People's text is kept on one line or indented
+//! as the card does it, so that it cannot pass for a fact or a link of the message.
+
+use std::collections::HashMap;
 
 use bowline_types::{TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::news::{Notice, NoticeKind};
+use crate::card::Card;
 use crate::instance::Instance;
 
 /// Approvals that one message names at most; further ones are counted.
 const NOTICES_MAX: usize = 20;
 /// Those of which the text has the fields and a link. More would exceed a chat message.
 const DETAILED_MAX: usize = 3;
-const FIELDS_MAX: usize = 4;
-const FIELD_CHARS_MAX: usize = 60;
+/// The space for the cards' sections, which the requests of a message share. Discord's messages have 2,000 characters.
+const SECTIONS_CHARS_MAX: usize = 900;
+const FACT_CHARS_MAX: usize = 200;
+const NAME_CHARS_MAX: usize = 60;
+const SHORTENED: &str = "This message is shortened. Open the request to read all of it before you decide.";
 /// The pause between two messages to a person. News during the pause go into the next message.
 const PAUSE_MICROS: i64 = 900_000_000;
 
@@ -25,7 +32,7 @@ pub(crate) struct Digest {
     pub(crate) notices: Vec<Notice>,
     /// Notices that did not fit.
     pub(crate) more: u64,
-    /// When the last message was made.
+    /// When the last message that was not urgent was made.
     pub(crate) sent_at: Option<Timestamp>,
 }
 
@@ -36,6 +43,8 @@ pub(crate) struct Recipient<'r> {
     pub(crate) email: &'r str,
     pub(crate) console_url: Option<String>,
     pub(crate) readable: &'r [Instance],
+    /// The warnings about calls, by the IDs of their requests.
+    pub(crate) warnings: HashMap<Uuid, Vec<String>>,
 }
 
 impl Digest {
@@ -52,12 +61,16 @@ impl Digest {
         self.notices.truncate(NOTICES_MAX);
     }
 
+    /// Whether its message neither waits for the end of a pause nor starts one.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.notices.iter().any(|notice| notice.kind == NoticeKind::Security)
+    }
+
     /// The time for its message: now, or at the end of the pause after the last one.
     pub(crate) fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
-        let is_urgent = self.notices.iter().any(|notice| notice.kind == NoticeKind::Security);
         let rested = self
             .sent_at
-            .filter(|_| !is_urgent)
+            .filter(|_| !self.is_urgent())
             .map(|sent| Timestamp::from_micros(sent.micros().saturating_add(PAUSE_MICROS)));
         (!self.notices.is_empty()).then(|| rested.map_or(now, |rested| rested.max(now)))
     }
@@ -72,20 +85,28 @@ impl Digest {
         let link =
             |page: String| Some(format!("{}#/{page}organization={}", to.console_url.as_ref()?, to.tenant_id));
         let (mut lines, mut approvals, inbox) = (Vec::new(), Vec::new(), link("approvals?".to_owned()));
+        let requests = self.notices.iter().filter(|notice| !notice.kind.is_personal()).count();
+        let chars_max = SECTIONS_CHARS_MAX / requests.clamp(1, DETAILED_MAX);
         for notice in &self.notices {
             lines.push(format!("- {}.", notice.told));
             if notice.kind.is_personal() {
                 continue;
             }
-            let (id, request) =
-                (notice.approval_id, to.readable.iter().find(|request| request.id == notice.approval_id));
-            let (facts, link) = (request.map(facts).unwrap_or_default(), link(format!("approval?id={id}&")));
+            let id = notice.approval_id;
+            let request = to.readable.iter().find(|request| request.id == id);
+            let warnings = to.warnings.get(&id).map(Vec::as_slice).unwrap_or_default();
+            let card = request.map(|request| Card::of(request).with_warnings(warnings));
+            let facts = match (request, &card) {
+                (Some(request), Some(card)) => facts(request, card, chars_max),
+                _ => Vec::new(),
+            };
+            let link = link(format!("approval?id={id}&"));
             if approvals.len() < DETAILED_MAX {
                 lines.extend(facts.iter().chain(&link).map(|line| format!("  {line}")));
             }
             approvals.push(json!({
                 "id": id, "about": notice.topic, "told": notice.told, "link": link, "facts": facts,
-                "amount": request.and_then(Instance::amount), "requester": request.map(|request| &request.requester.name),
+                "amount": card.and_then(|card| card.amount), "requester": request.map(|request| &request.requester.name),
                 "dueAt": request.and_then(Instance::due_at),
             }));
         }
@@ -105,31 +126,42 @@ impl Digest {
     }
 }
 
-/// The amount, the requester, the deadline and the first fields.
-fn facts(request: &Instance) -> Vec<String> {
-    let amount = request.amount();
-    let fields = request.summary().into_iter().filter(|line| {
-        !line.name.starts_with(bowline_causation::call::CALL_MEMBER)
-            && (amount.is_none() || !["amount", "currency"].contains(&line.name.as_str()))
-    });
-    // Quotes keep a member that is named like a line above from passing for it.
-    let fields: Vec<_> = fields
-        .take(FIELDS_MAX)
-        .map(|line| {
-            format!(
-                "{} = \"{}\"",
-                one_line(&line.label, FIELD_CHARS_MAX),
-                one_line(&line.value, FIELD_CHARS_MAX)
-            )
-        })
-        .collect();
-    let own = [
-        amount.map(|amount| format!("Amount: {amount}")),
-        Some(format!("Requested by: {}", one_line(&request.requester.name, FIELD_CHARS_MAX))),
-        request.due_at().map(|at| format!("Due: {}", minute(at))),
-        (!fields.is_empty()).then(|| format!("Fields: {}", fields.join(", "))),
-    ];
-    own.into_iter().flatten().collect()
+/// The card with the requester and the deadline. Its last line says if anything is left out.
+fn facts(request: &Instance, card: &Card, sections_chars_max: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut is_shortened = false;
+    let warnings = card.warnings.iter().map(|warning| ("Warning", warning.as_str()));
+    for (label, value) in warnings.chain(card.facts()) {
+        is_shortened |= value.chars().count() > FACT_CHARS_MAX;
+        lines.push(format!("{label}: {}", one_line(value, FACT_CHARS_MAX)));
+    }
+    if card.call.as_ref().is_none_or(|call| call.caller != request.requester.name) {
+        lines.push(format!("Requested by: {}", one_line(&request.requester.name, NAME_CHARS_MAX)));
+    }
+    lines.extend(request.due_at().map(|at| format!("Due: {}", minute(at))));
+    let (sections, is_complete) = sections(card, sections_chars_max);
+    lines.extend(sections);
+    if is_shortened || !is_complete {
+        lines.push(SHORTENED.to_owned());
+    }
+    lines
+}
+
+/// The first `chars_max` characters of the card's sections, and whether that is all of them.
+fn sections(card: &Card, chars_max: usize) -> (Vec<String>, bool) {
+    let mut lines = Vec::new();
+    let mut remaining = chars_max;
+    for section in card.sections() {
+        lines.push(format!("{}:", section.title));
+        for line in section.lines {
+            lines.push(format!("  {}", one_line(&line, remaining)));
+            match remaining.checked_sub(line.chars().count()) {
+                Some(rest) => remaining = rest,
+                None => return (lines, false),
+            }
+        }
+    }
+    (lines, true)
 }
 
 pub(super) fn minute(at: Timestamp) -> String {
@@ -149,7 +181,6 @@ pub(super) fn one_line(text: &str, chars_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use bowline_types::EventId;
-    use uuid::Uuid;
 
     use super::*;
     use crate::Topic;
@@ -161,6 +192,17 @@ mod tests {
     }
 
     #[test]
+    fn long_sections_are_reported_as_incomplete() {
+        let card = Card::new(Uuid::nil(), &json!({ "sql": "a\nb" }), &[]);
+        let (lines, is_complete) = sections(&card, 14);
+        assert_eq!(lines, ["Fields:", "  sql: \"a↵", "    | b\""]);
+        assert!(is_complete);
+        let (lines, is_complete) = sections(&card, 13);
+        assert_eq!(lines[2], "    | b…");
+        assert!(!is_complete);
+    }
+
+    #[test]
     fn a_message_names_few_approvals_and_counts_the_others() {
         let now = Timestamp::from_micros(0);
         let ann = Recipient {
@@ -169,6 +211,7 @@ mod tests {
             email: "ann@x.example",
             console_url: None,
             readable: &[],
+            warnings: HashMap::new(),
         };
         let mut digest = Digest::default();
         assert_eq!(digest.due_at(now), None, "there is nothing to tell");

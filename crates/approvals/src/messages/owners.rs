@@ -3,7 +3,7 @@
 //! If a person has ended the messages or may no longer act, there is no owner, and the jobs end. This file refuses to
 //! decide or write anything.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -89,6 +89,7 @@ impl JobOwners for PeopleOwners {
             email: "ann@mail.example",
             console_url,
             readable: &[],
+            warnings: HashMap::new(),
         })
     }
 }

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use bowline_ves::Hash;
 
 use super::{Pins, Proven, ProvenAction, Trusted, UNPROVEN};
+use crate::card::Card;
 use crate::definition::Outcome;
 
 const STYLE: &str = "\
@@ -56,6 +57,21 @@ fn code(text: impl ToString) -> String {
     format!("<code>{}</code>", escaped(&text.to_string()))
 }
 
+fn card(card: &Card) -> String {
+    let mut html = "<h2>What was requested</h2>\n".to_owned();
+    // Writing to a string cannot fail.
+    for warning in &card.warnings {
+        let _ = writeln!(html, "<p class=\"rejected\">{}</p>", escaped(warning));
+    }
+    let facts: Vec<_> = card.facts().into_iter().map(|(label, value)| (label, escaped(value))).collect();
+    let _ = writeln!(html, "<table>{}</table>", pairs(&facts));
+    for section in card.sections() {
+        let _ =
+            writeln!(html, "<h3>{}</h3>\n<pre>{}</pre>", section.title, escaped(&section.lines.join("\n")));
+    }
+    html
+}
+
 fn timeline(steps: &[ProvenAction]) -> String {
     steps.iter().fold(String::new(), |mut rows, step| {
         let away = step.on_behalf_of.as_ref().map(|name| format!(" for {}", escaped(name)));
@@ -98,16 +114,11 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         instance.workflow_version,
         code(instance.workflow_hash)
     );
-    let data: String = instance
-        .summary()
-        .iter()
-        .map(|line| pairs(&[(&escaped(&line.label), escaped(&line.value))]))
-        .collect();
+    let card = card(&Card::of(instance));
     let about = pairs(&[
         ("Status", format!("<strong class=\"{class}\">{}</strong>, in the state {state}", instance.status())),
         ("Organization", code(tenant_id)),
         ("Requested by", escaped(&instance.requester.name)),
-        ("Data", format!("<table>{data}</table>")),
         ("Signed data", code(&instance.data)),
         ("Workflow", workflow),
         ("Approval", code(instance.id)),
@@ -164,7 +175,7 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\
          <meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style></head><body>\n\
-         {caveats}<h1>{title}</h1>\n<table>{about}</table>\n\
+         {caveats}<h1>{title}</h1>\n<table>{about}</table>\n{card}\
          <h2>What was done</h2>\n<table><tr><th>Event</th><th>When (UTC)</th><th>Who</th><th>Roles</th><th>Known by</th><th>What</th><th>Id</th></tr>{timeline}</table>\n\
          <h2>Documents</h2>\n{documents}\n\
          <h2>Keys that signed</h2>\n<table><tr><th>Held by</th><th>Ed25519 key, wallet or passkey</th></tr>{keys}</table>\n{chains}\

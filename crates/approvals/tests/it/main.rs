@@ -49,6 +49,8 @@ bowline_conformance::conformance! {
         a_message_goes_where_its_person_wants_it_now,
         an_address_turns_mail_on_unless_the_sender_was_removed,
         whoever_must_act_next_is_notified,
+        a_security_notice_starts_no_pause,
+        a_shortened_message_says_so,
         damaged_rows_do_not_stop_notifications,
         failing_digests_do_not_starve_other_organizations,
     }

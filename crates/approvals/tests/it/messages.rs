@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bowline_approvals::{
-    Action, Approvals, ApprovalsPart, Caller, Mailbox, NewSender, PersonChange, Workflow,
+    Action, Approvals, ApprovalsPart, Caller, Mailbox, NewInstance, NewSender, PersonChange, Workflow,
 };
 use bowline_conformance::events::at;
 use bowline_conformance::{Engine, TestDatabase};
@@ -15,6 +15,7 @@ use bowline_projection::Projector;
 use bowline_runtime::Clock;
 use serde_json::{Map, Value, json};
 
+use crate::passkeys::Device;
 use crate::rig::{APPROVED, PENDING, Rig, definition, purchase};
 use crate::time::caught_up;
 
@@ -230,6 +231,29 @@ async fn notifying_bob(rig: &Rig) -> (Caller, Workflow) {
     rig.desk.set_sender(&rig.sign_in("admin").await, email()).await.unwrap();
     rig.desk.choose_messages(&bob, mailbox(json!({ "email": "bob@x.example" }))).await.unwrap();
     (ann, workflow)
+}
+
+pub(crate) async fn a_security_notice_starts_no_pause(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (ann, workflow) = Box::pin(notifying_bob(&rig)).await;
+    Device(1).enrol(&rig, &rig.sign_in("bob").await).await.unwrap();
+    let (count, texts) = sent(&rig).await;
+    assert!(count == 1 && texts[0].contains("passkey"), "{texts:?}");
+    rig.submitted(&ann, &workflow).await;
+    let (count, texts) = sent(&rig).await;
+    assert!(count == 1 && texts[1].contains("A printer is awaiting"), "{texts:?}");
+}
+
+pub(crate) async fn a_shortened_message_says_so(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (ann, workflow) = Box::pin(notifying_bob(&rig)).await;
+    let data = json!({ "amount": 700, "sql": "DELETE FROM customers;\n".repeat(100) });
+    let new = NewInstance { workflow_id: workflow.id, title: "Clean up".to_owned(), data };
+    let id = rig.desk.start(&ann, new).await.unwrap().id;
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    let (_, texts) = sent(&rig).await;
+    assert!(texts[0].contains("    sql: \"DELETE FROM customers;↵\n      | DELETE"), "{texts:?}");
+    assert!(texts[0].contains("This message is shortened."), "{texts:?}");
 }
 
 pub(crate) async fn damaged_rows_do_not_stop_notifications(database: Arc<TestDatabase>) {

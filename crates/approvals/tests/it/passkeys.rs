@@ -22,7 +22,7 @@ const DAY_SECS: i64 = 86_400;
 
 /// An Ed25519 passkey, by the byte of its seed.
 #[derive(Clone, Copy)]
-struct Device(u8);
+pub(crate) struct Device(pub(crate) u8);
 
 impl Device {
     fn credential(self) -> Credential {
@@ -51,7 +51,7 @@ impl Device {
         }
     }
 
-    async fn enrol(self, rig: &Rig, who: &Caller) -> Result<(), &'static str> {
+    pub(crate) async fn enrol(self, rig: &Rig, who: &Caller) -> Result<(), &'static str> {
         let passkey = self.credential();
         let (challenge, expires_at) = rig.desk.enrolment_challenge(who, &passkey).unwrap();
         let new = NewPasskey {

@@ -85,6 +85,7 @@ pub(super) async fn run(context: &Context, listener: &Listener, options: Options
         },
     };
     show::warn_if_restored(&current);
+    show::card_warnings(&current);
     let response = take(context, listener, &current, to_state, comment).await?;
     if current.is_draft() {
         warn_if_blocked(context, listener, target.id).await;

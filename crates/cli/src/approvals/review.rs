@@ -64,7 +64,7 @@ pub(super) async fn fetch(context: &Context, listener: &Listener, id: Uuid) -> R
 }
 
 fn stale(code: &str, problem: &str) -> Failure {
-    Failure::no(format!("{code}: {problem}")).with_code(code)
+    Failure::no(problem).with_code(code)
 }
 
 fn state_id(request: &Approval) -> Option<u8> {

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use bowline_approvals::card::Card;
 use bowline_approvals::responses::{Approval, Published, ShownRegistration};
-use bowline_approvals::{Document, InferredOutcome, Line, Mailbox, Problem, SummaryLine};
+use bowline_approvals::{Document, InferredOutcome, Line, Mailbox, Problem};
 
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -45,13 +46,34 @@ fn whole(value: &str) -> String {
     output::shown(value, usize::MAX)
 }
 
-/// Prints a request's fields and documents. They are what a person approves, so nothing is shortened.
-pub(super) fn content(
-    summary: &[SummaryLine],
-    documents: &BTreeMap<String, Document>,
-) -> Result<(), Failure> {
-    let fields = summary.iter().map(|line| (whole(&line.label), whole(&line.value)));
-    section("fields", fields.collect())?;
+/// The card of a request. It is computed here from the data that a decision signs; the node only adds warnings.
+fn card_of(request: &Approval) -> Card {
+    let card = Card::new(request.id, &request.data, request.fields.as_deref().unwrap_or_default());
+    match &request.card {
+        Some(served) => card.with_warnings(&served.warnings),
+        None => card,
+    }
+}
+
+/// Prints the card's warnings to standard error, before a decision.
+pub(super) fn card_warnings(request: &Approval) {
+    for warning in card_of(request).warnings {
+        output::talk(&format!("warning: {}", whole(&warning)));
+    }
+}
+
+/// Prints a request's card and documents. They are what a person approves, so nothing is shortened.
+pub(super) fn content(card: &Card, documents: &BTreeMap<String, Document>) -> Result<(), Failure> {
+    for warning in &card.warnings {
+        output::line(&format!("warning: {}", whole(warning)))?;
+    }
+    for (label, value) in card.facts() {
+        output::line(&format!("{}: {value}", label.to_lowercase()))?;
+    }
+    for part in card.sections() {
+        output::line(&part.title.to_lowercase())?;
+        part.lines.iter().try_for_each(|line| output::line(&format!("  {line}")))?;
+    }
     let documents = documents.iter().map(|(name, document)| {
         (
             output::shown(name, usize::MAX),
@@ -164,7 +186,7 @@ pub(super) fn instance(data: Approval) -> Result<(), Failure> {
         (seat.rule.to_string(), format!("{}{mark}", whole(&seat.description)))
     });
     section("rules", seats.collect())?;
-    content(data.summary.as_deref().unwrap_or_default(), &data.documents)
+    content(&card_of(&data), &data.documents)
 }
 
 /// The registration of an approval on a chain.

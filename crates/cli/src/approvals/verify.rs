@@ -6,6 +6,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use bowline_approvals::card::Card;
 use bowline_approvals::proof::page_with_pins;
 use bowline_verify::approval::{Anchored, Pins, Proven, hash_of_document, verify_with_pins};
 use bowline_verify::{ErrorCode, Report};
@@ -108,7 +109,7 @@ fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), Failure
         ("merkle roots", source(roots_given)),
         ("anchors", anchored(&proven.anchors)),
     ])?;
-    super::show::content(&instance.summary(), &instance.documents)?;
+    super::show::content(&Card::of(instance), &instance.documents)?;
     output::line(&output::shown(&format!("signed data: {}", instance.data), usize::MAX))?;
     report::print_unproven(report)?;
     if instance.is_status_corrected() {

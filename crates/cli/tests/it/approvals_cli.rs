@@ -123,7 +123,7 @@ pub(crate) async fn requests_are_typed_and_idempotent(site: Arc<TestSite>) {
     assert_eq!(first["data"], json!({ "amount": 700, "code": "123" }));
     assert_eq!(requester.data(request).await, first);
     let id = first["id"].as_str().unwrap();
-    assert!(approver.run(1, &format!("reject {id}")).await.stderr.contains("VERSION_REQUIRED"));
+    assert!(approver.run(1, &format!("reject {id}")).await.stderr.contains("view the request first"));
     for (command, code) in [
         (format!("reject {id}"), "VERSION_REQUIRED"),
         (format!("reject {id} --if-version 1"), "VERSION_CONFLICT"),
@@ -147,6 +147,8 @@ pub(crate) async fn requests_are_typed_and_idempotent(site: Arc<TestSite>) {
         json!({ "amount": 650, "code": "123" })
     );
 
+    let shown = requester.run(0, &format!("instances {id}")).await.stdout;
+    assert!(shown.contains("amount: 650\nfields\n") && shown.contains(": \"123\"\n"), "{shown}");
     let own = approver.run(0, "request order --title chair --field amount=1").await;
     assert!(own.stderr.contains("nobody can approve"), "{own:?}");
     let blocked = column(&admin.run(0, "instances --blocked --output json").await.json(0), "id").concat();

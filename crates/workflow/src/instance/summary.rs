@@ -1,6 +1,7 @@
 //! A request's data as labelled lines of text.
 //!
-//! Nothing is left out or shortened: an approver signs all of the data, including members that the workflow does not declare.
+//! This is the released member `summary` of responses and reports. It loses types and structure, so people are shown the card of
+//! `bowline-approvals` instead.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

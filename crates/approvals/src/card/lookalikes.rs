@@ -1,0 +1,209 @@
+//! Finds the characters of a text that a reader could take for others, by the data of Unicode Technical Standard #39.
+//!
+//! Prose in any one script stays unmarked. Russian has words whose letters all look Latin, so such a word is accepted next to
+//! other words of its script, and a Latin word that could pass for it is labelled there instead.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup, Script};
+use unicode_normalization::UnicodeNormalization;
+use unicode_security::mixed_script::AugmentedScriptSet;
+use unicode_security::{GeneralSecurityProfile, MixedScript, skeleton};
+
+use super::text::is_invisible;
+
+/// The characters with which the card writes its marks.
+const NOTATION: [char; 5] = ['⟦', '⟧', '↵', '⇥', '␣'];
+/// Common in prose, and visibly different from the ASCII that Unicode lists as confusable with them.
+const TYPOGRAPHY: [char; 7] = ['–', '…', '×', '‘', '’', '“', '”'];
+/// The block Halfwidth and Fullwidth Forms.
+const FULLWIDTH: Range<char> = '\u{ff00}'..'\u{fff0}';
+
+/// For each script, the ASCII characters that one of its letters resembles.
+static IMITATIONS: LazyLock<Vec<(Script, char)>> = LazyLock::new(|| {
+    let mut imitations = Vec::new();
+    // The scripts of later planes are historic, and `is_irregular` marks their lookalikes.
+    for letter in ('\u{80}'..='\u{ffff}').filter(|letter| letter.identifier_allowed()) {
+        imitations.extend(ascii_prototype(letter).map(|prototype| (script(letter), prototype)));
+    }
+    imitations
+});
+
+/// Why a character needs a mark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    None,
+    /// It can be taken for another character.
+    Lookalike,
+    /// It belongs to a Latin word that can be taken for a word in the script of the surrounding text.
+    LatinWord,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WordKind {
+    Ascii,
+    /// It mixes scripts, is not in Normalization Form C, or starts with a combining mark.
+    Malformed,
+    /// It is in one script, and looks like an ASCII word.
+    Confusable(Script),
+    /// It is in one script, and cannot be taken for an ASCII word.
+    Distinct(Script),
+}
+
+/// The suspicion for each character.
+pub(super) fn find(text: &[char]) -> Vec<Suspicion> {
+    let mut suspicions = vec![Suspicion::None; text.len()];
+    if text.iter().all(char::is_ascii) {
+        return suspicions;
+    }
+    let words = words(text);
+    let kinds: Vec<WordKind> = words.iter().map(|word| classify(&text[word.clone()])).collect();
+    let mut prose_scripts = Vec::new();
+    for (word, kind) in words.iter().zip(&kinds) {
+        if let WordKind::Distinct(script) = *kind
+            && !is_east_asian(text[word.start])
+            && !prose_scripts.contains(&script)
+        {
+            prose_scripts.push(script);
+        }
+    }
+    let in_ascii_token = ascii_tokens(text);
+    for (word, kind) in words.into_iter().zip(kinds) {
+        let is_marked = match kind {
+            WordKind::Ascii => {
+                if prose_scripts.iter().any(|script| can_imitate(*script, &text[word.clone()])) {
+                    suspicions[word.clone()].fill(Suspicion::LatinWord);
+                }
+                false
+            }
+            WordKind::Malformed => true,
+            // Part of a host name, an address or a path is not prose, whatever surrounds it.
+            WordKind::Confusable(script) => {
+                !prose_scripts.contains(&script) || (script != Script::Latin && in_ascii_token[word.start])
+            }
+            WordKind::Distinct(_) => false,
+        };
+        if is_marked {
+            for index in word.filter(|index| !text[*index].is_ascii()) {
+                suspicions[index] = Suspicion::Lookalike;
+            }
+        }
+    }
+    let has_east_asian = text.iter().any(|character| is_word_part(*character) && is_east_asian(*character));
+    for (character, suspicion) in text.iter().zip(&mut suspicions) {
+        let is_expected = has_east_asian && (FULLWIDTH.contains(character) || is_east_asian(*character));
+        if !is_expected && is_irregular(*character) {
+            *suspicion = Suspicion::Lookalike;
+        }
+    }
+    suspicions
+}
+
+/// Whether a character is one that the card uses for marks, or a symbol that looks like one.
+pub(super) fn resembles_notation(character: char) -> bool {
+    if character.is_ascii() || is_word_part(character) {
+        return false;
+    }
+    let own = skeleton_of(character);
+    NOTATION.iter().any(|symbol| skeleton_of(*symbol) == own)
+}
+
+/// Runs of letters, marks and digits. East Asian text has no spaces around Latin words, so a word also ends where it starts or ends.
+fn words(text: &[char]) -> Vec<Range<usize>> {
+    let mut words: Vec<Range<usize>> = Vec::new();
+    for (index, &character) in text.iter().enumerate() {
+        if !is_word_part(character) {
+            continue;
+        }
+        let continues = |word: &Range<usize>| {
+            word.end == index
+                && (is_mark(character) || is_east_asian(text[word.start]) == is_east_asian(character))
+        };
+        match words.last_mut() {
+            Some(word) if continues(word) => word.end += 1,
+            _ => words.push(index..index + 1),
+        }
+    }
+    words
+}
+
+fn classify(word: &[char]) -> WordKind {
+    let Some(&first) = word.iter().find(|character| !character.is_ascii()) else {
+        return WordKind::Ascii;
+    };
+    let text: String = word.iter().collect();
+    if is_mark(word[0]) || !text.as_str().is_single_script() || !unicode_normalization::is_nfc(&text) {
+        WordKind::Malformed
+    } else if word.iter().all(|character| character.is_ascii() || ascii_prototype(*character).is_some()) {
+        WordKind::Confusable(script(first))
+    } else {
+        WordKind::Distinct(script(first))
+    }
+}
+
+/// For each character, whether there is an ASCII letter between the spaces around it.
+fn ascii_tokens(text: &[char]) -> Vec<bool> {
+    let mut flags = Vec::with_capacity(text.len());
+    for token in text.split_inclusive(char::is_ascii_whitespace) {
+        flags.resize(flags.len() + token.len(), token.iter().any(char::is_ascii_alphabetic));
+    }
+    flags
+}
+
+/// Whether another script has a lookalike for each letter of an ASCII word.
+fn can_imitate(script: Script, word: &[char]) -> bool {
+    let is_imitated = |character: &char| {
+        character.is_ascii_digit()
+            || ascii_prototype(*character).is_some_and(|prototype| IMITATIONS.contains(&(script, prototype)))
+    };
+    script != Script::Latin && word.iter().any(char::is_ascii_alphabetic) && word.iter().all(is_imitated)
+}
+
+/// Whether a character is suspicious in any word: one that normalization replaces, or a symbol or rare letter that looks like ASCII.
+fn is_irregular(character: char) -> bool {
+    if character.is_ascii() || TYPOGRAPHY.contains(&character) {
+        return false;
+    }
+    let is_common_letter = is_word_part(character) && character.identifier_allowed();
+    let is_normalized = std::iter::once(character).nfc().eq([character]);
+    !is_normalized || (!is_common_letter && skeleton_of(character).is_ascii())
+}
+
+/// The one ASCII character that represents all characters that look like this one.
+fn ascii_prototype(character: char) -> Option<char> {
+    match skeleton_of(character).as_bytes() {
+        [only] => Some(char::from(*only)),
+        _ => None,
+    }
+}
+
+fn skeleton_of(character: char) -> String {
+    skeleton(character.encode_utf8(&mut [0; 4])).collect()
+}
+
+fn is_word_part(character: char) -> bool {
+    let category = category(character);
+    let is_letter = GeneralCategoryGroup::Letter.contains(category);
+    (is_letter || is_mark(character) || category == GeneralCategory::DecimalNumber)
+        && !is_invisible(character)
+}
+
+fn is_mark(character: char) -> bool {
+    GeneralCategoryGroup::Mark.contains(category(character))
+}
+
+/// Whether it is specific to Chinese, Japanese or Korean.
+fn is_east_asian(character: char) -> bool {
+    let scripts = AugmentedScriptSet::for_char(character);
+    !scripts.is_all() && (scripts.jpan || scripts.kore || scripts.hanb)
+}
+
+fn category(character: char) -> GeneralCategory {
+    CodePointMapData::<GeneralCategory>::new().get(character)
+}
+
+fn script(character: char) -> Script {
+    CodePointMapData::<Script>::new().get(character)
+}
