@@ -87,7 +87,7 @@ test("a stale profile does not restore a removed role", async () => {
   await page.getByLabel("Roles").fill("FINANCE, LEGAL");
   await changeElsewhere(`users/${id}`, { roles: [] });
   await button(page, "Save").click();
-  await told(page, "VERSION_CONFLICT");
+  await told(page, "Someone else made a change first");
   expect((await api(`users/${id}`)).roles).toEqual([]);
 });
 

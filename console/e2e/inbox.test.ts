@@ -146,6 +146,24 @@ test("a returning approver decides in three taps from a link in a new tab", asyn
   await tab.close();
 });
 
+test("the card keeps lines and marks, and the decision stays on the screen", async () => {
+  const data = { amount: 1250, host: "p\u0430ypal.example", sql: "SELECT 1;\n".repeat(40) };
+  const { id } = await office.api("workflow-instances", { workflowId: single, title: "A cleanup", data }, "ann");
+  await office.api(`workflow-instances/${id}/transition`, { toState: 1 }, "ann");
+  await signInAs(page, office, "bob");
+  await open(page, `approval?id=${id}`);
+  await told(page, "Check before you decide");
+  expect(await page.locator(".span-suspicious").allInnerTexts()).toEqual(["⟦\u0430 U+0430⟧"]);
+  expect((await page.locator(".card-rows .block dd").innerText()).split("↵\n")).toHaveLength(41);
+  const { y = Infinity, height = 0 } = (await button(page, "Approve…").boundingBox()) ?? {};
+  expect(y + height, "Approve is on the first screen").toBeLessThanOrEqual(844);
+  await expectAccessible(page, "card");
+  await button(page, "Approve…").tap();
+  await page.getByRole("dialog").getByText("lookalike characters").waitFor();
+  await button(page, "Approve").tap();
+  await told(page, "Your approval was recorded.");
+});
+
 test("only destructive buttons are red, and the focus survives every step", async () => {
   const id = await office.submit(double, "A server");
   await signInAs(page, office, "bob");

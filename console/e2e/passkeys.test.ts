@@ -100,7 +100,7 @@ test("an approver without a passkey is led to add one", async () => {
   await open(page, `approval?id=${id}`);
   await button(page, "Approve…").tap();
   await button(page, "Approve").tap();
-  await told(page, "NO_PASSKEY");
+  await told(page, "You need a passkey");
   await expectAccessible(page, "no-passkey");
   await page.getByRole("link", { name: "Add a passkey" }).tap();
   await addPasskey("Work phone");

@@ -146,7 +146,7 @@ test("an approval with a wallet's signature is proven to an auditor", async () =
   await drop(proof);
   await verdict(/^(Verified|Internally consistent)/);
   expect(await page.locator(".steps").innerText()).toMatch(/done The wallet of Zoe signed this step, too/);
-  await told(page, "Zoe decided for “Approved”");
+  await told(page, "Zoe approved it");
   await told(page, "signed by the node for Zoe");
   expect(await page.locator("main").innerText()).not.toContain("`");
   await drop(proof.replace("A van", "A car"));

@@ -6,6 +6,7 @@ import "./style/controls.css";
 import "./style/lists.css";
 import "./style/parts.css";
 import "./style/narrow.css";
+import "./style/approval.css";
 import { render } from "preact";
 import { watchConnection } from "./api/connection";
 import { App } from "./frame/App";

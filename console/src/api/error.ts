@@ -30,6 +30,14 @@ const REMEDIES: Record<string, string> = {
     "Nothing was recorded: someone acted on this request after you opened it. Review it as it is now, then try again.",
 };
 
+/** Headings in place of the codes that an employee meets in ordinary work. */
+const HEADINGS: Record<string, string> = {
+  NO_PASSKEY: "You need a passkey",
+  PASSKEY_REQUIRED: "You need a passkey",
+  TRANSITION_NOT_ALLOWED: "This step is not available",
+  VERSION_CONFLICT: "Someone else made a change first",
+};
+
 /** People have no API key, so the general remedies for these statuses would mislead them. */
 const APPROVALS_REMEDIES: Record<number, string> = {
   401: "Check your credentials and sign in again. An administrator of your organization can send you a new invitation.",
@@ -66,6 +74,10 @@ export class ApiError extends Error {
     this.details = details;
     this.requestId = requestId;
     this.remedy = typeof fix === "string" ? fix : remedyOf(status, code);
+  }
+
+  get heading(): string {
+    return HEADINGS[this.code] ?? (this.code || String(this.status || "Error"));
   }
 }
 

@@ -129,7 +129,7 @@ export function Problem({ error }: { error: unknown }) {
   const refusal = error instanceof ApiError ? error : undefined;
   return (
     <div class="problem" role="alert">
-      <strong>{refusal?.code || refusal?.status || "Error"}</strong>
+      <strong>{refusal?.heading ?? "Error"}</strong>
       <p>
         <Sentence text={messageOf(error)} />
         {refusal?.requestId && ` (request ${refusal.requestId})`}

@@ -920,6 +920,7 @@ export interface components {
       assignees: components["schemas"]["NamedPerson"][];
       availableTransitions: components["schemas"]["AllowedTransition"][];
       blockedReason?: string | null;
+      card?: components["schemas"]["ApprovalCard"] | null;
       concerns?: string[];
       createdAt: string;
       currentState?: components["schemas"]["ApprovalState"] | null;
@@ -974,6 +975,32 @@ export interface components {
       rejectedWorkflows: number;
       totalWorkflows: number;
     };
+    ApprovalCard: {
+      amount?: string | null;
+      call?: components["schemas"]["ApprovalCardCall"] | null;
+      fields: components["schemas"]["ApprovalCardRow"][];
+      warnings: string[];
+    };
+    ApprovalCardCall: {
+      action: string;
+      caller: string;
+      description?: string | null;
+      destination?: string | null;
+      reason?: string | null;
+      request: components["schemas"]["ApprovalCardRow"][];
+      requestNote?: string | null;
+    };
+    ApprovalCardRow: {
+      depth: number;
+      isUnsent: boolean;
+      label: components["schemas"]["ApprovalCardSpan"][];
+      value: components["schemas"]["ApprovalCardSpan"][];
+    };
+    ApprovalCardSpan: {
+      kind: components["schemas"]["ApprovalCardSpanKind"];
+      text: string;
+    };
+    ApprovalCardSpanKind: "text" | "literal" | "notation" | "suspicious" | "secret";
     ApprovalDecision: {
       comment?: string | null;
       passkey?: components["schemas"]["PasskeyDecision"] | null;

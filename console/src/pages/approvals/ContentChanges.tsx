@@ -3,6 +3,7 @@
 import type { ApprovalSchema } from "../../api/types";
 import { count } from "../../ui/format";
 import { Table } from "../../ui/lists";
+import { fieldTexts } from "./Card";
 
 type Approval = ApprovalSchema["Approval"];
 
@@ -11,8 +12,8 @@ export function hasChanged(reviewed: Approval, current: Approval): boolean {
   return current.version > reviewed.version && content(current) !== content(reviewed);
 }
 
-function itemsOf({ summary, documents }: Approval) {
-  const items = new Map(summary?.map(({ name, label, value }) => [`field ${name}`, { label, value }]));
+function itemsOf({ card, documents }: Approval) {
+  const items = new Map([...fieldTexts(card)].map(([label, value]) => [`field ${label}`, { label, value }]));
   for (const [name, { bytes, sha256 }] of Object.entries(documents))
     items.set(`document ${name}`, { label: `Document ${name}`, value: `${count(bytes)} bytes, SHA-256 ${sha256.slice(0, 34)}…` });
   return items;
@@ -35,11 +36,11 @@ export function ContentChanges({
       <Table
         caption="Changes"
         rows={rows}
-        empty="The type or structure of a value changed. See the data as JSON under Details."
+        empty="See the data as JSON under Details."
         columns={{
           Item: ([, { label }]) => label,
-          Before: ([key]) => before.get(key)?.value,
-          Now: ([key]) => after.get(key)?.value,
+          Before: ([key]) => <span class="card-text">{before.get(key)?.value}</span>,
+          Now: ([key]) => <span class="card-text">{after.get(key)?.value}</span>,
         }}
       />
       <p>

@@ -9,9 +9,11 @@ import { signChallenge } from "../../api/webauthn";
 import { reload } from "../../frame/page";
 import { Action, confirmed, Form, type Outcome, TextArea, type Values } from "../../ui/forms";
 import { Loaded } from "../../ui/Loaded";
+import { Facts } from "../../ui/lists";
 import { Empty, Folded, Link } from "../../ui/values";
 import { hasWallet, SignElsewhere, signedByWallet } from "../wallet";
 import { type Actor, everyone, PersonSelect } from "./actor";
+import { CardWarnings, callFacts } from "./Card";
 import { hasEnded, RestoreWarning } from "./Status";
 
 type Approval = ApprovalSchema["Approval"];
@@ -39,8 +41,13 @@ function confirmDecision(request: Approval, transition: Transition, note: string
   const details = (
     <>
       {request.amount && <p class="amount">{request.amount}</p>}
-      <p>Requested by {request.requester.name}</p>
-      {comment && <p>Your comment: {comment}</p>}
+      {request.card?.call?.description && <p>{request.card.call.description}</p>}
+      <CardWarnings card={request.card} />
+      <div class="card-facts">
+        <Facts
+          of={{ ...callFacts(request.card), Requester: !request.card?.call && request.requester.name, "Your comment": comment }}
+        />
+      </div>
       <RestoreWarning of={request} />
     </>
   );
@@ -53,6 +60,26 @@ async function signWithPasskey(who: Actor, id: string, decision: ApprovalSchema[
   const { assertion } = await signChallenge(data, who.signal);
   passkeyHint.set();
   return { nonce: data.nonce, expiresAt: data.expiresAt, assertion };
+}
+
+type Step = (values: Values, tell: unknown, form: HTMLFormElement) => Promise<string | undefined>;
+
+/** The buttons can be far from the form's place in the page, where a message or an error appears. */
+function revealOutcome(form: HTMLFormElement): void {
+  form.nextElementSibling?.scrollIntoView({ block: "center" });
+}
+
+function withVisibleOutcome(step: Step): Step {
+  return async (values, tell, form) => {
+    try {
+      const outcome = await step(values, tell, form);
+      if (outcome !== undefined) revealOutcome(form);
+      return outcome;
+    } catch (error) {
+      revealOutcome(form);
+      throw error;
+    }
+  };
 }
 
 export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTaken }: Props) {
@@ -71,7 +98,7 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
         const passkey = transition.needsPasskey ? await signWithPasskey(who, id, decision) : undefined;
         await post("approvals/workflow-instances/{id}/transition", { id }, { ...decision, walletSignature, passkey }, who);
       };
-      const take = async (walletSignature?: string) => {
+      const take = async (walletSignature?: string): Promise<undefined> => {
         if (!(await confirmDecision(request, transition, saved, comment))) return;
         onTaken(undefined);
         // After a refusal the page shows who was faster.
@@ -84,6 +111,7 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
       const { data } = await post("approvals/workflow-instances/{id}/transition/text", { id }, decision, who).finally(reload);
       if (hasWallet()) return take(await signedByWallet(data.text, data.publicKey));
       setToSign({ ...data, verb: "Submit signed decision", onSigned: take });
+      revealOutcome(form);
     };
   const say = async ({ comment: text }: Values, _: unknown, form: HTMLFormElement) => {
     if (text === undefined) return "Enter a comment.";
@@ -102,10 +130,10 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
   const isNameShared = (name: string) => transitions.filter((one) => one.name === name).length > 1;
   const labelOf = ({ name, stateName }: Transition): string => (isNameShared(name) ? `${name} (${stateName})…` : `${name}…`);
   const offered = needsReview ? [] : transitions.toSorted((one, other) => rankOf(one) - rankOf(other));
-  const actions = offered.map((one) => [labelOf(one), decide(one)]);
+  const actions = offered.map((one) => [labelOf(one), withVisibleOutcome(decide(one))]);
   const hasVoted = found.votes.some((vote) => vote.by === who.me?.name);
   return (
-    <div class="decision">
+    <div class={offered.length > 0 ? "decision open" : "decision"}>
       {transitions.length > 0 && <h2>Decide</h2>}
       {!who.me && transitions.length === 0 && !hasEnded(found) && (
         <Empty>
@@ -122,7 +150,7 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
         </p>
       )}
       <Form
-        actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Add comment": say }) }}
+        actions={{ ...Object.fromEntries(actions), ...(permissions.comment && { "Add comment": withVisibleOutcome(say) }) }}
         dangerous={offered.filter(isDangerous).map(labelOf)}
       >
         {(permissions.comment || actions.length > 0) && <TextArea label="Comment" name="comment" rows={2} />}

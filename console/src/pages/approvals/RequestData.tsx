@@ -1,11 +1,9 @@
-// A request's data: typed inputs for the fields that its workflow declares, and a readable summary. A workflow without fields
-// takes JSON.
+// A request's data: typed inputs for the fields that its workflow declares. A workflow without fields takes JSON.
 
 import { isObject, verbatim, writeExact } from "../../api/json";
 import type { ApprovalSchema } from "../../api/types";
 import { Field, Select, TextArea, type Values } from "../../ui/forms";
 import { inputText, readNumber } from "../../ui/numbers";
-import { Empty } from "../../ui/values";
 
 type Declared = ApprovalSchema["WorkflowField"];
 
@@ -63,18 +61,4 @@ function typed({ name, label, type, options }: Declared, text: string): unknown 
     return value;
   }
   return options?.find((option) => option.trim() === text) ?? text;
-}
-
-export function Summary({ found: { summary } }: { found: ApprovalSchema["Approval"] }) {
-  if (!summary?.length) return <Empty>The request has no data.</Empty>;
-  return (
-    <dl>
-      {summary.map(({ name, label, value }) => (
-        <div key={name}>
-          <dt>{label}</dt>
-          <dd>{value || "–"}</dd>
-        </div>
-      ))}
-    </dl>
-  );
 }

@@ -16,13 +16,14 @@ import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, Sentence
 import { checkFiles } from "../../verify/evidence";
 import { trustedWith } from "../../verify/pins";
 import { type Actor, actorName, actorPage } from "./actor";
+import { CardData, CardWarnings, callFacts } from "./Card";
 import { ContentChanges, hasChanged } from "./ContentChanges";
 import { DecisionNotice } from "./DecisionNotice";
 import { Decisions } from "./Decisions";
 import { Documents } from "./Documents";
 import { Intervention } from "./Intervention";
 import { activePasskeys } from "./Passkeys";
-import { DataInputs, dataOf, Summary } from "./RequestData";
+import { DataInputs, dataOf } from "./RequestData";
 import { hasEnded, RestoreWarning, Status } from "./Status";
 
 const QUEUE_MAX = 20;
@@ -70,10 +71,11 @@ export const approval = actorPage({
           <h2 id="queue">{who.me ? "Waiting for you" : "Recent approvals"}</h2>
           {queue.length === 0 && <Empty>None.</Empty>}
           <ul>
-            {queue.map(({ id, title }) => (
+            {queue.map(({ id, title, amount }) => (
               <li key={id}>
                 <a href={place("approval", { ...who.kept, id })} aria-current={id === found.id ? "page" : undefined}>
                   {title}
+                  {amount && <small> {amount}</small>}
                 </a>
               </li>
             ))}
@@ -88,8 +90,9 @@ export const approval = actorPage({
           <Heading text={found.title}>
             <Status of={found} />
           </Heading>
+          {found.card?.call?.description && <p>{found.card.call.description}</p>}
           {found.amount && <p class="amount">{found.amount}</p>}
-          {found.progress && <p>{found.progress}</p>}
+          {found.progress && <p class="quiet">{found.progress}</p>}
           {taken && <DecisionNotice who={who} taken={taken} next={queue.find(({ id }) => id !== found.id)} />}
           {!taken && hasEnded(found) && decision && (
             <p class="notice">
@@ -108,22 +111,25 @@ export const approval = actorPage({
               it.
             </p>
           )}
-          <Facts
-            of={{
-              Requester: found.requester.name,
-              "Votes so far": found.votes.map((vote) => vote.by).join(", "),
-              Reviewers: [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
-              "Reassigned to": found.reassignedTo.map(({ name }) => name).join(", "),
-              Due: found.dueAt && (
-                <>
-                  <Time at={found.dueAt} /> {found.isLate && <State is="late" />}
-                </>
-              ),
-            }}
-          />
+          <CardWarnings card={found.card} />
+          <div class="card-facts">
+            <Facts
+              of={{
+                ...callFacts(found.card),
+                Requester: !found.card?.call && found.requester.name,
+                "Votes so far": found.votes.map((vote) => vote.by).join(", "),
+                Reviewers: [...found.assignees.map(({ name }) => name), ...found.assignedRoles].join(", "),
+                "Reassigned to": found.reassignedTo.map(({ name }) => name).join(", "),
+                Due: found.dueAt && (
+                  <>
+                    <Time at={found.dueAt} /> {found.isLate && <State is="late" />}
+                  </>
+                ),
+              }}
+            />
+          </div>
           <StoryLink id={found.id} tenant={who.organization} />
-          <h2>Data</h2>
-          <Summary found={found} />
+          <CardData card={found.card} />
           {found.permissions.edit && editor}
           <Documents who={who} found={found} onEdited={onEdited} />
           {needsReview && <ContentChanges reviewed={reviewed} current={found} onReviewed={() => setReviewed(found)} />}
