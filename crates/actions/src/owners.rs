@@ -7,8 +7,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_deliveries::dispatch::CALL_OWNER;
 use bowline_deliveries::tables::BreakerSettings;
-use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
+use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord, ProtectingAction};
 use bowline_store::{LineStore, StoreError};
+use bowline_types::TenantId;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -31,6 +32,10 @@ impl JobOwners for ActionOwners {
             is_enabled: true,
             breaker: BreakerSettings::default(),
         }))
+    }
+
+    async fn protecting_actions(&self, tenant_id: TenantId) -> Result<Vec<ProtectingAction>, StoreError> {
+        actions::protecting(&self.0.engine(), tenant_id).await
     }
 
     fn revision(&self) -> u64 {

@@ -10,7 +10,7 @@ use axum::Router;
 use bowline_causation::ActionKind;
 use bowline_causation::calls::{Calls, EvmFinality};
 use bowline_deliveries::dispatch::Dispatcher;
-use bowline_deliveries::{DeliveryHandles, OwnersOf};
+use bowline_deliveries::{DeliveryHandles, DestinationUsers, InspectProtectingActions, OwnersOf};
 use bowline_http::WaitingRequests;
 use bowline_http::openapi::Fragment;
 use bowline_part::{Built, Dependencies, Part, PartError, PartTasks};
@@ -42,6 +42,10 @@ impl ActionsPart {
         open: |store| Arc::new(ActionOwners(Arc::clone(store))),
         count: |inspector| Box::pin(actions::count(inspector)),
     };
+
+    /// The actions that protect their destinations, for the doctor.
+    pub const PROTECTING: InspectProtectingActions =
+        |inspector| Box::pin(actions::inspect_protecting(inspector));
 
     /// Named actions that record what they send in a folder that no restore replaces.
     pub fn new(continuity_folder: PathBuf) -> Self {
@@ -107,6 +111,7 @@ impl Part for ActionsPart {
         let stopping = bowline_runtime::Shutdown::new();
         let state = ActionRoutes {
             service: Arc::clone(&service),
+            destination_users: ports.resolve::<dyn DestinationUsers>(NAME)?,
             waiting: WaitingRequests::new(WAITING_MAX),
             stopping: stopping.clone(),
         };

@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 pub use bowline_causation::calls::{Call, CallState};
+use bowline_deliveries::UnadoptedOwner;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 use crate::tables::actions::StoredAction;
 
@@ -145,5 +147,24 @@ impl From<StoredAction> for NamedAction {
             open_calls_max: definition.open_calls_max,
             await_finality: definition.await_finality,
         }
+    }
+}
+
+/// A trigger or an endpoint that reaches a protected destination, and that no administrator wrote or adopted.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnadoptedTrigger {
+    /// `trigger` or `endpoint`.
+    pub kind: String,
+    /// Its ID.
+    pub id: Uuid,
+    /// Its name.
+    pub name: String,
+    /// Whether its deliveries to that destination fail. Those of one that an earlier release stored are still sent.
+    pub blocked: bool,
+}
+
+impl From<UnadoptedOwner> for UnadoptedTrigger {
+    fn from(owner: UnadoptedOwner) -> Self {
+        Self { kind: owner.kind.to_owned(), id: owner.id, name: owner.name, blocked: owner.is_blocked }
     }
 }

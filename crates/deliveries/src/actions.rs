@@ -3,6 +3,7 @@
 
 mod action;
 mod declared;
+mod destination;
 mod echo;
 mod endpoint;
 mod features;
@@ -36,6 +37,7 @@ use uuid::Uuid;
 
 use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
+pub use self::destination::Destination;
 pub(crate) use self::echo::EchoedSecrets;
 pub(crate) use self::endpoint::{chat_endpoint_of, endpoint_of};
 pub use self::named::{ActionDraft, ConfigChange, NamedActionRules, SealedAction, conceal_config};
@@ -116,6 +118,11 @@ impl Actions {
     /// The last error of [`Self::can_send`], unless it has succeeded since.
     pub(crate) fn inability(&self) -> Option<String> {
         self.inability.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether this process can neither start a program nor connect to a private address for that organization.
+    pub(crate) fn reaches_only_public(&self, tenant_id: TenantId) -> bool {
+        self.programs.is_none() && self.clients.allows_only_public(tenant_id)
     }
 
     /// The sealer with the key of the actions' secrets.
@@ -210,7 +217,9 @@ impl Actions {
 
     /// Sends an action once. A native action is only rendered, as for a test; `workers::causal` performs it.
     pub(crate) async fn deliver(&self, _: Permit, action: &Action, input: &AttemptInput) -> Outcome {
-        let http = self.clients.of(input.tenant_id);
+        let unrestricted = self.clients.of(input.tenant_id);
+        let restricted = input.protected.as_ref().map(|protected| Box::new(unrestricted.avoiding(protected)));
+        let http = restricted.as_deref().unwrap_or(unrestricted);
         // Without the boxes, each webhook's task would be as large as that of the largest channel, and it is copied several times.
         let outcome = match &action.kind {
             Kind::Webhook(webhook) => match self.held_back(action, input.tenant_id).await {

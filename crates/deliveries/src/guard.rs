@@ -5,10 +5,12 @@ mod addresses;
 mod client;
 mod clients;
 mod connect_deadline;
+mod protected;
 mod stream;
 mod transport;
 
 pub(crate) use self::addresses::AllowList;
 pub(crate) use self::client::{GuardedClient, HttpAnswer, HttpRequest, not_sent};
 pub(crate) use self::clients::Clients;
+pub use self::protected::{ProtectedDestinations, ProtectionError};
 pub use self::transport::{CarriedAnswer, CarriedRequest, ConnectionLost, Transport};

@@ -24,6 +24,7 @@ mod outcome;
 mod owners;
 mod part;
 mod problem;
+mod protection;
 mod redis;
 mod redis_settings;
 mod retry;
@@ -35,20 +36,25 @@ mod uncertainty;
 mod workers;
 
 pub use actions::{
-    ActionDraft, ActionRules, ActionScope, ConfigChange, MASK, NamedActionRules, OrderingRule, Preparation,
-    PreparationError, RequestView, SealedAction, SealedConfig, SecretRotation, TemplateNames, conceal_config,
-    mask_secrets, reseal_action,
+    ActionDraft, ActionRules, ActionScope, ConfigChange, Destination, MASK, NamedActionRules, OrderingRule,
+    Preparation, PreparationError, RequestView, SealedAction, SealedConfig, SecretRotation, TemplateNames,
+    conceal_config, mask_secrets, reseal_action,
 };
 pub use channels::{ArrivedWebhook, new_signing_secret};
 pub use chapters::DeliveryChapters;
 pub use config::{Config, OrganizationAllow};
 pub use error::{DeliveryError, MissingPart};
 pub use give_up::{GiveUpReason, GiveUpTally};
-pub use guard::{CarriedAnswer, CarriedRequest, ConnectionLost, Transport};
+pub use guard::{
+    CarriedAnswer, CarriedRequest, ConnectionLost, ProtectedDestinations, ProtectionError, Transport,
+};
 pub use links::ReceiverLink;
 pub use owners::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord, SIGNED_EVENT};
 pub use part::{CountOwners, DeliveryHandles, DeliveryPart, DeliverySettings, OwnersOf};
 pub use problem::FieldProblem;
+pub use protection::{
+    Author, Authorship, DestinationUsers, InspectProtectingActions, ProtectingAction, UnadoptedOwner,
+};
 pub use redis::{
     BuriedJob, QueueError, QueueWaiter, RedisConfig, RedisDepth, RedisQueue, RelayError, Relayed, relay_once,
 };

@@ -15,6 +15,7 @@ use bowline_types::{TenantId, Timestamp};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::protection::{Author, Authorship, ProtectingAction};
 use crate::tables::{ActionRecord, BreakerSettings, NewJob};
 
 pub(crate) use self::cache::{OwnerCache, ReadyOwner};
@@ -136,6 +137,17 @@ pub trait JobOwners: fmt::Debug + Send + Sync + 'static {
     /// What users call this owner, where one kind has several sorts. Derived events record it.
     async fn noun(&self, _id: Uuid) -> Result<String, StoreError> {
         Ok(self.kind().to_string())
+    }
+
+    /// Who wrote an owner's actions. A kind that others than administrators can write MUST implement it, and MUST raise
+    /// [`Self::revision`] whenever the result changes.
+    async fn authorship(&self, _id: Uuid) -> Result<Authorship, StoreError> {
+        Ok(Authorship { author: Author::Administrator, revision: 0 })
+    }
+
+    /// The named actions that protect their destinations in an organization. Damaged ones MUST be included.
+    async fn protecting_actions(&self, _tenant_id: TenantId) -> Result<Vec<ProtectingAction>, StoreError> {
+        Ok(Vec::new())
     }
 
     /// The revision up to which this process knows that owners changed. It costs no round trip.

@@ -14,6 +14,7 @@ use bowline_store::{Engine, LineStore};
 use crate::actions::Actions;
 use crate::dispatch::{AGENT_CALL, CALL_OWNER, Dispatcher};
 use crate::guard::Transport;
+use crate::protection::ProtectionCache;
 use crate::tables::JobStore;
 use crate::{ActionRules, Config, JobOwners, OwnerKind, RedisQueue, metrics, tables, workers};
 
@@ -51,6 +52,7 @@ pub(crate) struct DeliveryContext {
     pub(crate) owners: HashMap<OwnerKind, Arc<dyn JobOwners>>,
     pub(crate) instance: String,
     pub(crate) actions: Arc<Actions>,
+    pub(crate) protection: ProtectionCache,
     /// Present if the deliveries are part of a node.
     pub(crate) automation: Option<Automation>,
     /// Present if named actions are among the owners.
@@ -126,6 +128,7 @@ impl Deliveries {
             owners,
             instance,
             actions,
+            protection: ProtectionCache::default(),
             automation,
             dispatcher,
             hosted_types: OnceLock::new(),

@@ -1,6 +1,8 @@
 //! Test sends: an action is sent once, beside the queue and its circuit breakers, and the caller gets the outcome.
 //! No job is written, and no breaker learns of it.
 
+use std::sync::Arc;
+
 use bowline_causation::gate::{Exemption, Permit};
 use bowline_types::{EventId, TenantId, chain_stream};
 use serde::Serialize;
@@ -12,7 +14,7 @@ use crate::actions::{AttemptInput, ReadyAction};
 use crate::error::MissingPart;
 use crate::outcome::{FailureCode, Outcome, ReceiverAnswer};
 use crate::tables::{JobRecord, JobState, NewJob};
-use crate::{Deliveries, DeliveryError, JobOwner, OwnerKind};
+use crate::{Author, Deliveries, DeliveryError, JobOwner, OwnerKind};
 
 /// The action of a test send.
 #[derive(Debug, Clone)]
@@ -78,10 +80,33 @@ impl Deliveries {
         test: TestSend,
         event: Option<Value>,
     ) -> Result<TestAttempt, DeliveryError> {
+        Box::pin(self.test_send_as(Author::Administrator, tenant_id, test, event)).await
+    }
+
+    /// Like [`Self::test_send`]. It avoids protected destinations if the tester or the stored action's author is a writer.
+    ///
+    /// # Errors
+    /// Those of [`Self::test_send`].
+    pub async fn test_send_as(
+        &self,
+        tester: Author,
+        tenant_id: TenantId,
+        test: TestSend,
+        event: Option<Value>,
+    ) -> Result<TestAttempt, DeliveryError> {
         if event.as_ref().is_some_and(|event| !event.is_object()) {
             return Err(DeliveryError::field("event", "must be an object"));
         }
+        let is_stored = matches!(test, TestSend::Stored { .. });
         let Found { action, owner, owner_name } = self.find(tenant_id, test).await?;
+        let author = match self.0.owners.get(&owner.kind) {
+            Some(owners) if is_stored => owners.authorship(owner.id).await?.author,
+            _ => tester,
+        };
+        let mut protected = None;
+        if tester == Author::Writer || author == Author::Writer {
+            protected = Some(Arc::new(self.0.read_protection(tenant_id).await?));
+        }
         let example = || self.0.owners.get(&owner.kind).map_or_else(|| json!({}), |o| o.example_event());
         let mut record = self.test_job(tenant_id, owner, &event.unwrap_or_else(example));
         if let Ok(action) = &action
@@ -92,6 +117,7 @@ impl Deliveries {
         let job_id = record.job.job_id;
         let since = Instant::now();
         let input = AttemptInput::new(&record, owner, &owner_name, self.0.clock.now());
+        let input = input.map(|input| AttemptInput { protected, ..input });
         let outcome = match (&action, &input) {
             (Ok(action), Ok(input)) => {
                 self.0.actions.deliver(Permit::exempt(Exemption::WithoutCause), action, input).await

@@ -8,11 +8,12 @@ use crate::outcome::{Failure, FailureCode, Progress};
 use crate::tables::{AttemptRecord, AttemptStatus};
 
 /// Failures that happen before a request is sent.
-const UNSENT: [FailureCode; 11] = [
+const UNSENT: [FailureCode; 12] = [
     FailureCode::ActionRejected,
     FailureCode::ActionUnreadable,
     FailureCode::AddressBlocked,
     FailureCode::Connect,
+    FailureCode::DestinationProtected,
     FailureCode::LoopDetected,
     FailureCode::Program,
     FailureCode::Request,

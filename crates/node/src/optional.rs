@@ -143,7 +143,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: TRIGGERS,
         sections: &["triggers"],
         role: Some(Role { word: "triggers", application_name: "event-processor" }),
-        migrations: &[12, 20, 29, 34, 37, 48, 54, 75],
+        migrations: &[12, 20, 29, 34, 37, 48, 54, 75, 94],
         key_files: &[],
         has_files: false,
     },

@@ -84,7 +84,11 @@ pub(crate) fn compose(config: &Config, network: Network, clustering: Clustering)
         #[cfg(feature = "triggers")]
         boxed(bowline_indexer::IndexerPart::new(config.indexer.clone())),
         #[cfg(feature = "triggers")]
-        boxed(bowline_triggers::TriggerPart::new(config.triggers.clone(), config.indexer.event_types())),
+        boxed(bowline_triggers::TriggerPart::new(
+            config.triggers.clone(),
+            config.indexer.event_types(),
+            bowline_actions::ActionsPart::PROTECTING,
+        )),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
         boxed(checkpoints(config)),

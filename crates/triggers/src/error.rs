@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use bowline_deliveries::{DeliveryError, FieldProblem, MissingPart};
+use bowline_deliveries::{DeliveryError, FieldProblem, MissingPart, ProtectionError};
 use bowline_store::StoreError;
 
 /// The missing object: a trigger, a part of it, or a neighbour.
@@ -69,6 +69,9 @@ pub enum TriggerError {
         /// Seconds until the first of them has ended.
         retry_after_secs: u64,
     },
+    /// It reaches a protected destination, and the caller is not an administrator.
+    #[error("{0}; managing or testing a trigger or endpoint that reaches it needs the `admin` permission")]
+    Protected(ProtectionError),
     /// The store's.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -2,6 +2,7 @@
 //!
 //! Every call names the organization, and another one's triggers are absent to it. Events are matched elsewhere.
 
+mod authorship;
 mod backtest;
 mod backtest_cursor;
 mod backtest_following;
@@ -38,6 +39,7 @@ use crate::tables::{
     self, PutTrigger, StateKey, TRIGGERS, TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore,
 };
 
+pub(crate) use self::authorship::Editor;
 pub use self::backtest::{Backtest, BacktestQuery, Bucket, Fired};
 use self::backtests::Backtests;
 pub use self::dry_run::{EventRef, Rule};
@@ -81,7 +83,7 @@ pub struct ConditionState {
 
 /// The operations on triggers; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Handle(OpaqueArc<Inner>);
+pub struct Handle(OpaqueArc<Inner>, Editor);
 
 #[derive(Debug)]
 struct Inner {
@@ -100,7 +102,7 @@ impl Handle {
         let engine = dependencies.store.engine();
         let (tables, jobs) = (tables::open(&engine), bowline_deliveries::tables::open(&engine));
         let room = Room::new(config.bytes_max);
-        Self(OpaqueArc::new(Inner { config, dependencies, tables, jobs, backtests, room }))
+        Self(OpaqueArc::new(Inner { config, dependencies, tables, jobs, backtests, room }), Editor::Node)
     }
 
     /// Makes a trigger.
@@ -312,6 +314,7 @@ impl Handle {
     ) -> Result<TriggerRecord, TriggerError> {
         let Inner { config, tables, .. } = &*self.0;
         let before = if expected.is_some() { tables.trigger(record.trigger_id).await? } else { None };
+        let attribution = self.authorize_write(before.as_ref(), &record).await?;
         let bytes = rules::memory_of(&record);
         let triggers_max = config.per_tenant_max;
         let room = if before.is_some_and(|before| compose::adds_nothing(&before, &record, self.actions())) {
@@ -325,7 +328,7 @@ impl Handle {
             self.0.room.admit(self.store(), &record, bytes, self.now()).await?;
             TriggerRoom { bytes, triggers_max, bytes_max: config.tenant_bytes_max }
         };
-        match tables.put_trigger(record.clone(), expected, room).await? {
+        match tables.put_attributed(record.clone(), expected, room, attribution).await? {
             PutTrigger::Written(revision) => {
                 record.revision = revision;
                 Ok(record)

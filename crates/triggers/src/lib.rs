@@ -9,6 +9,7 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod adoption;
 pub mod audit;
 mod chapters;
 pub mod checks;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_deliveries::tables::{JobStore, NewJob};
-use bowline_deliveries::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
+use bowline_deliveries::{Authorship, JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
 use bowline_line::event_json;
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{Timestamp, parse_foreign, public_tenant};
@@ -68,6 +68,10 @@ impl JobOwners for TriggerOwners {
     async fn noun(&self, id: Uuid) -> Result<String, StoreError> {
         let is_endpoint = self.tables.trigger(id).await?.is_some_and(|record| record.is_endpoint());
         Ok(if is_endpoint { "endpoint".to_owned() } else { TRIGGER.to_string() })
+    }
+
+    async fn authorship(&self, id: Uuid) -> Result<Authorship, StoreError> {
+        tables::authors::authorship(&self.store.engine(), id).await
     }
 
     fn revision(&self) -> u64 {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::Subscriptions;
 use bowline_deliveries::tables::{JobStore, QueueFacts};
-use bowline_deliveries::{Deliveries, DeliveryHandles, OwnersOf};
+use bowline_deliveries::{Deliveries, DeliveryHandles, DestinationUsers, InspectProtectingActions, OwnersOf};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
     Built, CheckName, Dependencies, FactSource, Fault, Look, Part, PartError, PartTasks, Role,
@@ -19,6 +19,7 @@ use bowline_store::{Diagnostics, EncodedColumn, LineStore, Migration, Snapshot, 
 use bowline_types::{StoreId, StreamId};
 use serde_json::{Value, json};
 
+use crate::adoption::{self, TriggerDestinations};
 use crate::audit::TriggerBreak;
 use crate::checks::{CHECKS, TriggerFacts};
 use crate::erasure::ConditionEraser;
@@ -42,13 +43,19 @@ const ROLE: Role = Role { word: "triggers", application_name: "event-processor" 
 pub struct TriggerPart {
     config: Config,
     followed: Arc<BTreeMap<String, BTreeSet<String>>>,
+    protecting_actions: InspectProtectingActions,
 }
 
 impl TriggerPart {
     /// Triggers by these settings. They may give as their registry what is
-    /// followed of EVM chains, whose events have these types.
-    pub fn new(config: Config, followed: BTreeMap<String, BTreeSet<String>>) -> Self {
-        Self { config, followed: Arc::new(followed) }
+    /// followed of EVM chains, whose events have these types. The doctor compares their destinations with those of the
+    /// protecting actions.
+    pub fn new(
+        config: Config,
+        followed: BTreeMap<String, BTreeSet<String>>,
+        protecting_actions: InspectProtectingActions,
+    ) -> Self {
+        Self { config, followed: Arc::new(followed), protecting_actions }
     }
 
     /// The triggers of a store, as owners of jobs.
@@ -138,6 +145,12 @@ impl Part for TriggerPart {
             }
             Err(reason) => Err(reason.clone()),
         };
+        let unadopted = match look.inspector {
+            Ok(inspector) => adoption::inspect(inspector.as_ref(), self.protecting_actions)
+                .await
+                .map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
         let store = look.store.clone();
         let facts = TriggerFacts {
             store,
@@ -146,6 +159,7 @@ impl Part for TriggerPart {
             disabled_endpoints,
             unguarded,
             early_payments,
+            unadopted,
             now: look.now,
         };
         bowline_part::run(CHECKS, &facts, look)
@@ -201,6 +215,9 @@ impl Part for TriggerPart {
             false => None,
         };
         automation.ports().provide::<dyn Subscriptions>(Arc::new(triggers.clone()));
+        let destinations =
+            TriggerDestinations { engine: line.store.engine(), deliveries: deliveries.clone() };
+        automation.ports().provide::<dyn DestinationUsers>(Arc::new(destinations));
         let sealed_columns = vec![tables::sealed::actions(deliveries.secrets_key())];
         let journal = automation.journal().clone();
         service.journal = Some(journal.clone());

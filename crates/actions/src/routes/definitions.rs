@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 
 use super::{ActionRoutes, api_error, reader};
 use crate::definition::Definition;
-use crate::responses::{ActionSettings, NamedAction};
+use crate::responses::{ActionSettings, NamedAction, UnadoptedTrigger};
 use crate::revision::{Revision, concealed};
 use crate::service::no_such_action;
 use crate::tables::actions::{self, ACTIONS_MAX, StoredAction};
@@ -36,6 +36,8 @@ pub(super) struct CheckedAction {
     changed: bool,
     /// The quotas that it must fit.
     quotas: Vec<QuotaDemand>,
+    /// The triggers and endpoints that reach the destination that it protects, and that no administrator wrote or adopted.
+    unadopted: Vec<UnadoptedTrigger>,
 }
 
 /// New settings for an organization's actions.
@@ -138,7 +140,12 @@ pub(super) async fn check(
             QuotaDemand::new("actions per organization", ACTIONS_MAX.unsigned_abs(), stored.len() as u64);
         quotas.push(count.adding(stored.iter().all(|other| other.name != action.name).into()));
     }
-    Ok(Json(CheckedAction { data: action.into(), changed, quotas }))
+    let owners = match action.protecting() {
+        Some(protecting) => state.destination_users.unadopted(protecting).await?,
+        None => Vec::new(),
+    };
+    let unadopted = owners.into_iter().map(UnadoptedTrigger::from).collect();
+    Ok(Json(CheckedAction { data: action.into(), changed, quotas, unadopted }))
 }
 
 /// Delete a named action, and cancel its unsent calls.

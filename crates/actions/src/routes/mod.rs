@@ -7,6 +7,7 @@ mod definitions;
 use std::sync::Arc;
 
 use bowline_causation::calls::{CallError, client_caller};
+use bowline_deliveries::DestinationUsers;
 use bowline_http::{Action, ApiError, Member, Routes, WaitingRequests, routes};
 use bowline_runtime::Shutdown;
 use bowline_store::Permission;
@@ -18,6 +19,7 @@ use crate::service::Service;
 #[derive(Debug, Clone)]
 pub(crate) struct ActionRoutes {
     pub(crate) service: Arc<Service>,
+    pub(crate) destination_users: Arc<dyn DestinationUsers>,
     pub(crate) waiting: WaitingRequests,
     /// Ends all waits.
     pub(crate) stopping: Shutdown,

@@ -2,11 +2,11 @@
 //!
 //! A definition has masks in place of its secrets, which are encrypted in their own column.
 
-use bowline_deliveries::reseal_action;
 use bowline_deliveries::tables::ActionRecord;
+use bowline_deliveries::{ProtectingAction, reseal_action};
 use bowline_runtime::RotatingKey;
 use bowline_store::sealed_columns::{SealedColumn, Statements};
-use bowline_store::sql::{decode, only, sql};
+use bowline_store::sql::{Row, decode, only, sql};
 use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
@@ -45,6 +45,16 @@ impl StoredAction {
             sealed: self.sealed.clone(),
         }
     }
+
+    /// This action as the protector of its destination, if it requires approval.
+    pub(crate) fn protecting(&self) -> Option<ProtectingAction> {
+        self.definition.approval.as_ref()?;
+        Some(ProtectingAction {
+            tenant_id: self.tenant_id,
+            name: self.name.clone(),
+            record: Some(self.record()),
+        })
+    }
 }
 
 pub(crate) fn action_id(tenant_id: TenantId, name: &str) -> Uuid {
@@ -71,6 +81,37 @@ pub(crate) async fn list(engine: &Engine, tenant_id: TenantId) -> Result<Vec<Sto
     let mut actions: Vec<_> =
         select(engine, "tenant_id", tenant_id.uuid()).await?.into_iter().flatten().collect();
     actions.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(actions)
+}
+
+/// The actions of an organization that require approval, and the damaged ones, which may.
+pub(crate) async fn protecting(
+    engine: &Engine,
+    tenant_id: TenantId,
+) -> Result<Vec<ProtectingAction>, StoreError> {
+    let select = sql("SELECT action_id, tenant_id, details, sealed FROM named_actions WHERE tenant_id = $1");
+    decode_protecting(&select.bind(tenant_id).read(engine).await?)
+}
+
+/// Like [`protecting`], of all organizations, for the doctor.
+pub(crate) async fn inspect_protecting(
+    inspector: &dyn Diagnostics,
+) -> Result<Vec<ProtectingAction>, StoreError> {
+    let select = sql("SELECT action_id, tenant_id, details, sealed FROM named_actions");
+    decode_protecting(&select.inspect(inspector).await?)
+}
+
+fn decode_protecting(rows: &[Row]) -> Result<Vec<ProtectingAction>, StoreError> {
+    let mut actions = Vec::new();
+    for row in rows {
+        match row.json::<StoredAction>("details") {
+            Ok(action) => actions.extend(StoredAction { sealed: row.get("sealed")?, ..action }.protecting()),
+            Err(_) => {
+                let name = row.get::<Uuid>("action_id")?.to_string();
+                actions.push(ProtectingAction { tenant_id: row.get("tenant_id")?, name, record: None });
+            }
+        }
+    }
     Ok(actions)
 }
 

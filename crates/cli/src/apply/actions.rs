@@ -3,7 +3,7 @@
 //! The node validates an action and compares its secrets. The rules that span several resources are checked against the state
 //! that the whole file would leave.
 
-use bowline_actions::responses::{ActionSettings, NamedAction};
+use bowline_actions::responses::{ActionSettings, NamedAction, UnadoptedTrigger};
 use bowline_client::Call;
 use bowline_gateway::responses::QuotaDemand;
 use serde::Deserialize;
@@ -23,6 +23,8 @@ struct Checked {
     changed: bool,
     #[serde(default)]
     quotas: Vec<QuotaDemand>,
+    #[serde(default)]
+    unadopted: Vec<UnadoptedTrigger>,
 }
 
 pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> Result<Plan, Failure> {
@@ -30,7 +32,7 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
     let mut body = without(&resource.definition, "name");
     name_clients(api, &mut body, stored.as_deref())?;
     let checked = api.send(Call::post(&["api", "v1", "actions", &resource.name, "check"], &body)?).await?;
-    let Checked { data, changed, quotas } = response::read(&checked)?;
+    let Checked { data, changed, quotas, unadopted } = response::read(&checked)?;
     if is_approved_contract_call(&data) && allows_inline_contract_calls(api, file).await? {
         return Err(Failure::usage("inline contract calls would bypass this approval")
             .next(format!("add `settings: {{{INLINE_CONTRACT_CALLS}: false}}` to the file")));
@@ -63,7 +65,18 @@ pub(super) async fn plan(api: &Api, resource: &Resource, file: &[Resource]) -> R
                        `secrets: {}` if it has none";
         plan.warnings.push(warning.to_owned());
     }
+    plan.warnings.extend(unadopted.iter().map(unadopted_warning));
     Ok(Plan { quotas, ..plan })
+}
+
+fn unadopted_warning(unadopted: &UnadoptedTrigger) -> String {
+    let UnadoptedTrigger { kind, id, name, blocked } = unadopted;
+    let consequence = if *blocked { "its deliveries there fail" } else { "it bypasses the approval" };
+    // An untrusted writer chose the name, so its control characters are escaped.
+    format!(
+        "the {kind} {name:?} reaches this action's protected destination, and {consequence}; review it, then run \
+         `bowline triggers adopt {id}` or delete it"
+    )
 }
 
 /// Rejects a credential from the environment in settings that approvers and proofs will show.

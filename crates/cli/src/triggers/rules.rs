@@ -42,6 +42,8 @@ pub(crate) enum Command {
     Enable(One),
     /// Disable a trigger
     Disable(One),
+    /// Let a trigger or an endpoint, as it is now, reach protected destinations; needs the admin permission
+    Adopt(One),
     /// Show whether a trigger would fire on an event, and why; exit 1 if it would not
     DryRun(trials::DryRunOptions),
     /// Show the past events on which a trigger would have fired
@@ -78,6 +80,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Delete(options) => write::delete(context, options).await,
         Command::Enable(one) => write::switch(context, one, true).await,
         Command::Disable(one) => write::switch(context, one, false).await,
+        Command::Adopt(one) => write::adopt(context, one).await,
         Command::DryRun(options) => trials::dry_run(context, options).await,
         Command::Backtest(options) => trials::backtest(context, options).await,
         Command::Test(options) => trials::test(context, options).await,

@@ -24,6 +24,7 @@ use crate::channels::{
     DeliveryTiming, EmailAction, McpAction, NativeAction, NatsAction, NoticeAction, TelegramAction,
     WebhookAction,
 };
+use crate::guard::ProtectedDestinations;
 use crate::outcome::{Failure, FailureCode};
 use crate::retry::later;
 use crate::tables::{JobRecord, NewJob};
@@ -170,6 +171,8 @@ pub(crate) struct AttemptInput {
     pub(crate) signed_event: Option<String>,
     /// The trace that the receiver may go on in.
     pub(crate) trace: Option<TraceContext>,
+    /// The destinations that the attempt must not reach.
+    pub(crate) protected: Option<Arc<ProtectedDestinations>>,
     pub(crate) now: Timestamp,
 }
 
@@ -274,6 +277,7 @@ impl AttemptInput {
             source: Arc::new(EventSource { event: "{}".to_owned(), tree_bytes: 0, added: Vec::new() }),
             signed_event: None,
             trace: None,
+            protected: None,
             now,
         }
     }
@@ -301,6 +305,7 @@ impl AttemptInput {
             source: Arc::new(EventSource::new(job, owner, owner_name)),
             signed_event: None,
             trace: None,
+            protected: None,
             now,
         })
     }

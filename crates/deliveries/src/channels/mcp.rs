@@ -229,12 +229,13 @@ impl McpAction {
                     self.headers.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
                 // A server that forgot the session never got to the tool: the call goes on in a new one.
                 config.reinit_on_expired_session = true;
-                let http = CheckingClient::new(http.client(url)?.clone());
+                let http = CheckingClient::new(http.client_for(url).await?.clone());
                 client
                     .serve_with_lifecycle(StreamableHttpClientTransport::with_client(http, config), lifecycle)
                     .await
             }
             Server::Program { command, args, path } => {
+                http.check_program(command, args)?;
                 let mut program = tokio::process::Command::new(command);
                 // The environment of this process holds secrets that no program needs.
                 program.args(args).env_clear().env("PATH", path);

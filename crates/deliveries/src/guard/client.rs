@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::addresses::AllowList;
 use super::connect_deadline::{ConnectDeadline, connecting_until};
+use super::protected::{ProtectedDestinations, ProtectionError};
 use super::transport::{CarriedAnswer, CarriedRequest, Transport};
 use crate::outcome::{Failure, FailureCode, Fault, Progress, ReceiverAnswer, snippet};
 use crate::retry::retry_after;
@@ -54,7 +55,7 @@ impl std::error::Error for Blocked {}
 
 /// Resolves names and leaves out the addresses that may not be reached.
 #[derive(Debug)]
-struct GuardedResolver(Arc<AllowList>);
+pub(super) struct GuardedResolver(pub(super) Arc<AllowList>);
 
 impl Resolve for GuardedResolver {
     fn resolve(&self, name: Name) -> Resolving {
@@ -141,9 +142,9 @@ type LazyClient = Arc<OnceLock<Client>>;
 
 /// A client for `https`, and one for `http` that reads no certificates and so trusts no server.
 #[derive(Debug, Clone, Default)]
-struct LazyClients {
-    secure: LazyClient,
-    plain: LazyClient,
+pub(super) struct LazyClients {
+    pub(super) secure: LazyClient,
+    pub(super) plain: LazyClient,
 }
 
 /// The client; cheap to clone.
@@ -153,6 +154,8 @@ pub(crate) struct GuardedClient {
     /// For hosts that the operator allows by name, at any address that they resolve to.
     open: LazyClients,
     pub(super) allowed: Arc<AllowList>,
+    /// The destinations that it must not reach.
+    pub(super) protected: Option<Arc<ProtectedDestinations>>,
     /// Carries the requests of channels in the place of the network; none in a node.
     pub(super) transport: Option<Arc<dyn Transport>>,
     /// The setting that allows further addresses.
@@ -170,6 +173,7 @@ impl GuardedClient {
             guarded: LazyClients::default(),
             open: LazyClients::default(),
             allowed,
+            protected: None,
             transport: None,
             setting,
             body_bytes_max: ANSWER_BYTES_MAX,
@@ -180,6 +184,11 @@ impl GuardedClient {
     /// This client with other limits on response bodies, for callers that need all of a body.
     pub(crate) fn with_body_limits(&self, body_bytes_max: usize, body_time_max: Duration) -> Self {
         Self { body_bytes_max, body_time_max, ..self.clone() }
+    }
+
+    /// This client, kept away from the protected destinations of its organization.
+    pub(crate) fn avoiding(&self, protected: &Arc<ProtectedDestinations>) -> Self {
+        Self { protected: Some(Arc::clone(protected)), ..self.clone() }
     }
 
     /// This client, whose refusals name another setting.
@@ -221,7 +230,7 @@ impl GuardedClient {
     ///
     /// # Errors
     /// An address that may not be reached, or a system without certificates.
-    pub(crate) fn client(&self, url: &Url) -> Result<&Client, Failure> {
+    pub(super) fn client(&self, url: &Url) -> Result<&Client, Failure> {
         self.check(url)?;
         let no_certificates = std::iter::empty::<reqwest::Certificate>;
         match (self.allowed.allows_host(url), url.scheme() == "https") {
@@ -277,7 +286,7 @@ impl GuardedClient {
     }
 
     async fn send_once(&self, request: &HttpRequest, until: Instant) -> Result<HttpAnswer, Failure> {
-        let client = self.client(&request.url)?;
+        let client = self.client_for(&request.url).await?;
         let late = |_| {
             let problem = format!("no response within {} ms", request.time_max.as_millis());
             Failure::passing(FailureCode::Timeout, problem)
@@ -338,7 +347,7 @@ async fn carry(transport: &dyn Transport, request: &HttpRequest) -> Result<HttpA
     Ok(HttpAnswer { status, headers: HeaderMap::new(), body, is_whole: true, is_redirected: false })
 }
 
-fn builder() -> ClientBuilder {
+pub(super) fn builder() -> ClientBuilder {
     Client::builder()
         .no_proxy()
         .redirect(Policy::custom(within_origin))
@@ -368,7 +377,10 @@ fn within_origin(attempt: Attempt<'_>) -> Action {
     }
 }
 
-fn built(client: &LazyClient, builder: impl FnOnce() -> ClientBuilder) -> Result<&Client, Failure> {
+pub(super) fn built(
+    client: &LazyClient,
+    builder: impl FnOnce() -> ClientBuilder,
+) -> Result<&Client, Failure> {
     if let Some(client) = client.get() {
         return Ok(client);
     }
@@ -384,7 +396,7 @@ fn built(client: &LazyClient, builder: impl FnOnce() -> ClientBuilder) -> Result
 }
 
 /// The address, if the URL's host is one.
-fn literal(url: &Url) -> Option<std::net::IpAddr> {
+pub(super) fn literal(url: &Url) -> Option<std::net::IpAddr> {
     // The parser normalises all spellings: `0x7f.1` and `2130706433` are `127.0.0.1` here.
     url.host_str()?.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
@@ -419,6 +431,9 @@ pub(crate) fn not_sent(error: &reqwest::Error) -> Failure {
         if let Some(Blocked(why)) = source.downcast_ref() {
             return Failure::of_action(FailureCode::AddressBlocked, format!("the address is blocked: {why}"));
         }
+        if let Some(protection) = source.downcast_ref::<ProtectionError>() {
+            return protection.clone().into();
+        }
         cause = source;
     }
     let code = match error {
@@ -439,54 +454,4 @@ pub(crate) fn not_sent(error: &reqwest::Error) -> Failure {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_spelling_of_a_private_address_is_refused() {
-        let http = GuardedClient::new(AllowList::default());
-        for bad in [
-            "http://127.0.0.1/",
-            "http://0x7f.1/",
-            "http://2130706433/",
-            "http://017700000001/",
-            "http://[::1]/",
-            "http://[::ffff:10.0.0.1]/",
-            "http://169.254.169.254/latest",
-            "ftp://example.com/",
-            "file:///etc/passwd",
-        ] {
-            let failure = http.client(&bad.parse().unwrap()).unwrap_err();
-            assert_eq!((failure.code, failure.fault), (FailureCode::AddressBlocked, Fault::Action), "{bad}");
-        }
-        assert!(http.client(&"https://1.1.1.1/".parse().unwrap()).is_ok());
-    }
-
-    #[test]
-    fn plain_http_reads_no_certificates() {
-        let http = GuardedClient::new(AllowList::default());
-        assert!(http.client(&"http://1.1.1.1/".parse().unwrap()).is_ok());
-        assert!(http.guarded.secure.get().is_none() && http.open.secure.get().is_none());
-    }
-
-    #[tokio::test]
-    async fn a_name_is_judged_by_what_it_resolves_to() {
-        let forbidden = bowline_conformance::Tripwire::start();
-        let http = GuardedClient::new(AllowList::default());
-        let request = HttpRequest {
-            method: Method::POST,
-            url: format!("http://localhost:{}/secret?token=abc", forbidden.port()).parse().unwrap(),
-            headers: HeaderMap::new(),
-            body: None,
-            time_max: Duration::from_secs(5),
-        };
-        let failure = http.send(request).await.unwrap_err();
-        assert_eq!(
-            (failure.code, failure.fault),
-            (FailureCode::AddressBlocked, Fault::Action),
-            "{failure:?}"
-        );
-        assert!(!failure.message.contains("secret") && !failure.message.contains("abc"), "{failure:?}");
-        forbidden.assert_no_connection();
-    }
-}
+mod tests;

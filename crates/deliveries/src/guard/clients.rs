@@ -58,6 +58,11 @@ impl Clients {
     pub(crate) fn of(&self, tenant_id: TenantId) -> &GuardedClient {
         self.own.get(&tenant_id).unwrap_or(&self.common)
     }
+
+    /// Whether the settings allow an organization no further addresses.
+    pub(crate) fn allows_only_public(&self, tenant_id: TenantId) -> bool {
+        *self.of(tenant_id).allowed == AllowList::default()
+    }
 }
 
 fn common(all: &[String]) -> Result<AllowList, String> {

@@ -33,6 +33,7 @@ impl GuardedClient {
         let host = place.host_str().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
         let port = place.port_or_known_default().unwrap_or_default();
         let found: Vec<SocketAddr> = lookup_host((host, port)).await.map_err(away)?.collect();
+        self.check_connection(port, &found).await?;
         let is_open = self.allowed.allows_host(place);
         let (mut why, mut problem) = ("nothing", None);
         for address in found {

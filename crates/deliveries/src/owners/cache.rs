@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::{JobOwner, JobOwners, OwnerKind, OwnerRecord};
 use crate::actions::{Actions, ReadyAction};
 use crate::dispatch::CALL_OWNER;
+use crate::protection::{Author, Authorship};
 use crate::tables::{BreakerSettings, NewJob};
 
 /// Owners of one kind that are kept at most; then all are dropped.
@@ -28,6 +29,10 @@ pub(crate) struct ReadyOwner {
     pub(crate) is_enabled: bool,
     pub(crate) breaker: BreakerSettings,
     actions: HashMap<Uuid, ReadyAction>,
+    /// This copy has every change up to this revision.
+    revision: u64,
+    /// Read on first use. It holds until any owner of the kind changes, because an endpoint's depends on its triggers.
+    authorship: Mutex<Option<Authorship>>,
 }
 
 impl ReadyOwner {
@@ -37,6 +42,10 @@ impl ReadyOwner {
         } else {
             self.actions.get(&job.action_id)
         }
+    }
+
+    fn authorship(&self) -> MutexGuard<'_, Option<Authorship>> {
+        self.authorship.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn expressions_bytes(&self) -> usize {
@@ -105,18 +114,38 @@ impl OwnerCache {
         }
         let settings = record.iter().flat_map(|record| &record.actions).map(|action| action.config.len());
         let settings_bytes = settings.sum::<usize>() * BYTES_OF_A_BYTE;
-        let ready = record.map(|record| Arc::new(self.ready(record)));
+        let ready = record.map(|record| Arc::new(self.ready(record, before)));
         let bytes = settings_bytes + ready.as_deref().map_or(0, ReadyOwner::expressions_bytes);
         let mut kept = kind.kept();
         // A change during the read may be missing from the record.
         Ok(if kept.revision == before { kept.keep(owner.id, ready, bytes) } else { ready })
     }
 
-    fn ready(&self, record: OwnerRecord) -> ReadyOwner {
+    /// The author of this copy of an owner.
+    ///
+    /// # Errors
+    /// The store's, or the copy is outdated.
+    pub(crate) async fn author(&self, owner: JobOwner, ready: &ReadyOwner) -> Result<Author, StoreError> {
+        let Some(kind) = self.kinds.get(&owner.kind) else { return Ok(Author::Writer) };
+        let revision = kind.owners.revision();
+        let cached = *ready.authorship();
+        if let Some(cached) = cached.filter(|cached| cached.revision == revision) {
+            return Ok(cached.author);
+        }
+        let stored = kind.owners.authorship(owner.id).await?;
+        // An administrator who replaced the actions has not vouched for those of this copy.
+        if stored.revision > ready.revision {
+            return Err(StoreError::Unavailable(format!("the {} has just changed", owner.kind)));
+        }
+        *ready.authorship() = Some(Authorship { author: stored.author, revision });
+        Ok(stored.author)
+    }
+
+    fn ready(&self, record: OwnerRecord, revision: u64) -> ReadyOwner {
         let OwnerRecord { tenant_id, name, is_enabled, breaker, actions } = record;
         let ready = |action| self.actions.ready(tenant_id, action);
         let actions = actions.iter().map(|action| (action.action_id, ready(action))).collect();
-        ReadyOwner { name, is_enabled, breaker, actions }
+        ReadyOwner { name, is_enabled, breaker, actions, revision, authorship: Mutex::default() }
     }
 }
 
@@ -166,7 +195,14 @@ mod tests {
         let mut kept = Kept { owners: HashMap::new(), bytes: 0, revision: 0 };
         let [first, second] = [(); 2].map(|()| {
             let (name, breaker) = (String::new(), BreakerSettings::default());
-            let ready = ReadyOwner { name, is_enabled: true, breaker, actions: HashMap::new() };
+            let ready = ReadyOwner {
+                name,
+                is_enabled: true,
+                breaker,
+                actions: HashMap::new(),
+                revision: 0,
+                authorship: Mutex::default(),
+            };
             kept.keep(Uuid::nil(), Some(Arc::new(ready)), 100).unwrap()
         });
         assert!(Arc::ptr_eq(&first, &second));

@@ -25,8 +25,10 @@ use super::unable::UnableActions;
 use crate::actions::{AttemptInput, ReadyAction};
 use crate::breakers::{BreakerDecision, Breakers, Passage};
 use crate::dispatch::CALL_OWNER;
+use crate::guard::ProtectedDestinations;
 use crate::outcome::{Failure, FailureCode, Fault, Outcome};
 use crate::owners::{JobOwner, OwnerCache, ReadyOwner};
+use crate::protection::Author;
 use crate::service::DeliveryContext;
 use crate::tables::{BreakerKey, ClaimedJob, JobRecord, NewJob, traces};
 
@@ -125,6 +127,8 @@ struct JobEvent<'j> {
     record: Cow<'j, JobRecord>,
     /// The event as it was signed, for an action that sends it.
     signed: Option<String>,
+    /// The destinations that it must not be sent to.
+    protected: Option<Arc<ProtectedDestinations>>,
 }
 
 impl AttemptRunner {
@@ -220,7 +224,24 @@ impl AttemptRunner {
         {
             record.to_mut().job.event = event;
         }
-        Ok(JobEvent { record, signed })
+        let protected = self.protected_from(job).await?;
+        Ok(JobEvent { record, signed, protected })
+    }
+
+    /// The protected destinations of the job's organization, if its owner's author may not reach them.
+    async fn protected_from(
+        &self,
+        job: &PreparedJob,
+    ) -> Result<Option<Arc<ProtectedDestinations>>, StoreError> {
+        let is_native = job.action.as_ref().is_ok_and(|action| action.kind.native().is_some());
+        if is_native || job.owner.kind == CALL_OWNER {
+            return Ok(None);
+        }
+        let Some(protected) = self.context.cached_protection(job.tenant_id()).await? else { return Ok(None) };
+        Ok(match self.owners.author(job.owner, &job.ready).await? {
+            Author::Administrator | Author::Unknown => None,
+            Author::Writer => Some(protected),
+        })
     }
 
     /// Whether this process has lost the job's claim; a loss is reported.
@@ -335,7 +356,7 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         Ok((event, Ok(permit))) => (event, permit),
         Ok((_, Err(conclusion))) => return runner.report(conclusion).await,
         Err(error) => {
-            tracing::warn!(component = "triggers", %error, "A job's event can't be read, retrying");
+            tracing::warn!(component = "triggers", %error, "A job's event or author can't be read, retrying");
             runner.report(give_back(&job.claimed, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
             return;
         }
@@ -421,7 +442,12 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
     let span = OpenSpan::begin(SpanKind::Client, job.trace);
     let input = match AttemptInput::new(&event.record, job.owner, &job.ready.name, runner.context.clock.now())
     {
-        Ok(input) => AttemptInput { signed_event: event.signed, trace: span.context(), ..input },
+        Ok(input) => AttemptInput {
+            signed_event: event.signed,
+            trace: span.context(),
+            protected: event.protected,
+            ..input
+        },
         Err(failure) => return Outcome::Failed(failure),
     };
     let time_max = action.kind.time_max() + SLACK;

@@ -7,9 +7,11 @@
 mod endpoints;
 pub(crate) mod finality;
 mod matching;
+mod protection;
 mod servers;
 mod signers;
 
+use bowline_deliveries::UnadoptedOwner;
 use bowline_runtime::{Check, Fact, Finding};
 use bowline_store::StoreFacts;
 use bowline_types::Timestamp;
@@ -31,6 +33,8 @@ pub struct TriggerFacts {
     pub unguarded: Fact<Vec<(String, String)>>,
     /// The first triggers that call a contract for EVM logs without `await_finality`.
     pub early_payments: Fact<Vec<uuid::Uuid>>,
+    /// The triggers and endpoints that reach a protected destination without an administrator's consent.
+    pub unadopted: Fact<Vec<UnadoptedOwner>>,
     /// The present time on this machine.
     pub now: Timestamp,
 }
@@ -53,6 +57,11 @@ pub const CHECKS: &[Check<TriggerFacts>] = &[
         name: "payment_finality",
         about: "no contract is called for a log that is not final",
         judge: finality::payment_finality,
+    },
+    Check {
+        name: "protected_destinations",
+        about: "no trigger or endpoint bypasses an approval",
+        judge: protection::protected_destinations,
     },
     Check { name: "db_active", about: "few statements are running concurrently", judge: servers::active },
 ];

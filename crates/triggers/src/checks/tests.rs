@@ -46,6 +46,7 @@ fn healthy() -> TriggerFacts {
         disabled_endpoints,
         unguarded: Ok(Vec::new()),
         early_payments: Ok(Vec::new()),
+        unadopted: Ok(Vec::new()),
         now: ago(0),
     }
 }
@@ -92,6 +93,7 @@ fn each_trouble_is_found_by_its_check_alone() {
     let matching = |change: fn(&mut MatchingFacts)| with(|facts| change(facts.matching.as_mut().unwrap()));
     let active =
         |active| with(|facts| facts.store.as_mut().unwrap().connections.as_mut().unwrap().active = active);
+    let legacy = UnadoptedOwner { kind: "trigger", id: Uuid::nil(), name: String::new(), is_blocked: false };
     let cases = [
         (matching(|m| m.behind_events = 1_000), "matching", Status::Warn),
         (matching(|m| m.last_at = Some(ago(90))), "matching", Status::Fail),
@@ -100,6 +102,7 @@ fn each_trouble_is_found_by_its_check_alone() {
         (disabled(OutageReason::Gone), "endpoints", Status::Warn),
         (disabled(OutageReason::Failing), "endpoints", Status::Warn),
         (with(|facts| facts.unguarded = Ok(vec![Default::default()])), "signed_by", Status::Warn),
+        (with(|facts| facts.unadopted = Ok(vec![legacy])), "protected_destinations", Status::Fail),
         (active(50), "db_active", Status::Warn),
         (active(100), "db_active", Status::Fail),
     ];
@@ -124,6 +127,7 @@ fn what_could_not_be_looked_at_is_skipped_with_the_reason() {
         matching: Err("no connection".to_owned()),
         waiting_jobs: Err("no connection".to_owned()),
         early_payments: Err("no connection".to_owned()),
+        unadopted: Err("no connection".to_owned()),
         unguarded: Err("no connection".to_owned()),
         disabled_endpoints: Err("no connection".to_owned()),
         now: ago(0),

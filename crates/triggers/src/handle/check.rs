@@ -77,6 +77,7 @@ impl Handle {
         before: Option<&TriggerRecord>,
         record: &TriggerRecord,
     ) -> Result<WriteCheck, TriggerError> {
+        self.authorize_write(before, record).await?;
         let is_exempt = before.is_some_and(|before| compose::adds_nothing(before, record, self.actions()));
         let bytes = if is_exempt {
             rules::memory_of(record).unwrap_or(0)

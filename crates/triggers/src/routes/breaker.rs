@@ -43,7 +43,7 @@ pub(super) async fn set(
 ) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
     let organization = state.authorize_change(&member, id).await?;
     let settings = written.within(organization)?;
-    let breaker = state.triggers.set_breaker(organization, id, settings).await?;
+    let breaker = state.triggers_as(&member).set_breaker(organization, id, settings).await?;
     state.record(&member, organization, "circuit_breaker.changed", id).await;
     Ok(data(shown(id, &breaker)))
 }

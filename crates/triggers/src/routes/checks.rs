@@ -27,7 +27,7 @@ pub(super) async fn trigger(
     let organization = member.one(Permission::Write)?;
     let input = written.within(organization)?;
     authorize_actions(&member, &input.actions)?;
-    Ok(data(state.triggers.check_create(organization, input).await?))
+    Ok(data(state.triggers_as(&member).check_create(organization, input).await?))
 }
 
 /// Validate an update of a trigger without storing it. The nil `endpoint_id` stands for an endpoint that will be created first.
@@ -46,7 +46,7 @@ pub(super) async fn trigger_update(
     let organization = state.authorize_change(&member, id).await?;
     let changes = written.within(organization)?;
     authorize_actions(&member, changes.actions.as_deref().unwrap_or_default())?;
-    Ok(data(state.triggers.check_change(organization, id, changes).await?))
+    Ok(data(state.triggers_as(&member).check_change(organization, id, changes).await?))
 }
 
 /// Validate a new endpoint without storing it.
@@ -61,7 +61,9 @@ pub(super) async fn endpoint(
     written: Written<EndpointInput>,
 ) -> Result<Json<Data<WriteCheck>>, ApiError> {
     let organization = member.one(Permission::Write)?;
-    Ok(data(state.triggers.check_create_endpoint(organization, written.within(organization)?).await?))
+    Ok(data(
+        state.triggers_as(&member).check_create_endpoint(organization, written.within(organization)?).await?,
+    ))
 }
 
 /// Validate an update of an endpoint without storing it.
@@ -77,6 +79,11 @@ pub(super) async fn endpoint_update(
     PathParams(id): PathParams<Uuid>,
     written: Written<EndpointChanges>,
 ) -> Result<Json<Data<WriteCheck>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
-    Ok(data(state.triggers.check_change_endpoint(organization, id, written.within(organization)?).await?))
+    let organization = state.authorize_endpoint_change(&member, id).await?;
+    Ok(data(
+        state
+            .triggers_as(&member)
+            .check_change_endpoint(organization, id, written.within(organization)?)
+            .await?,
+    ))
 }

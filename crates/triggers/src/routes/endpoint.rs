@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::TriggerRoutes;
 use super::trials::{ActionTest, Trial};
 use super::triggers::{done_by, expected};
 use super::written::Written;
+use super::{TriggerRoutes, author_of};
 use crate::{
     EndpointChanges, EndpointInput, EndpointView, EndpointWithSecret, TriggerError, TriggerList,
     trigger_owner,
@@ -111,7 +111,7 @@ pub(super) async fn create(
 ) -> Result<(StatusCode, Json<Data<Endpoint>>), ApiError> {
     let organization = member.one(Permission::Write)?;
     let input = written.within(organization)?;
-    let made = state.triggers.create_endpoint(organization, input).await?;
+    let made = state.triggers_as(&member).create_endpoint(organization, input).await?;
     state.record(&member, organization, "endpoint.created", made.endpoint.id).await;
     tracing::info!(component = "api", endpoint_id = %made.endpoint.id, by = member.who(), "Endpoint created");
     Ok((StatusCode::CREATED, data(with_secret(organization, made))))
@@ -167,14 +167,15 @@ pub(super) async fn update(
     headers: HeaderMap,
     written: Written<EndpointChanges>,
 ) -> Result<Json<Data<Endpoint>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     let changes = written.within(organization)?;
     let switch = EndpointChanges { enabled: changes.enabled, ..EndpointChanges::default() };
     let done = done_by(
         switch.enabled.filter(|_| switch == changes),
         ["endpoint.changed", "endpoint.enabled", "endpoint.disabled"],
     );
-    let view = state.triggers.change_endpoint(organization, id, changes, expected(&headers)?).await?;
+    let view =
+        state.triggers_as(&member).change_endpoint(organization, id, changes, expected(&headers)?).await?;
     state.record(&member, organization, done, id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint changed");
     Ok(data(shown(organization, view)))
@@ -190,7 +191,7 @@ pub(super) async fn delete(
     member: Member,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<StatusCode, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     state.triggers.delete_endpoint(organization, id).await?;
     state.record(&member, organization, "endpoint.deleted", id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint deleted");
@@ -209,10 +210,11 @@ pub(super) async fn rotate(
     PathParams(id): PathParams<Uuid>,
     written: Written<Rotation>,
 ) -> Result<Json<Data<Endpoint>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     let rotation = written.within(organization)?;
     let overlap = rotation.overlap_secs.unwrap_or(OVERLAP_SECS);
-    let rotated = state.triggers.rotate_secret(organization, id, rotation.secret, overlap).await?;
+    let rotated =
+        state.triggers_as(&member).rotate_secret(organization, id, rotation.secret, overlap).await?;
     state.record(&member, organization, "endpoint.secret_rotated", id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Signing secret rotated");
     Ok(data(with_secret(organization, rotated)))
@@ -230,12 +232,12 @@ pub(super) async fn test(
     PathParams(id): PathParams<Uuid>,
     written: Written<Trial>,
 ) -> Result<Json<Data<ActionTest>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     let Trial { event } = written.within(organization)?;
     state.triggers.endpoint(organization, id).await?;
     let _turn = access.turn(Work::Sends, organization).await?;
     let test = TestSend::Stored { owner: trigger_owner(id), action_id: id };
-    let sent = state.deliveries.test_send(organization, test, event).await;
+    let sent = state.deliveries.test_send_as(author_of(&member), organization, test, event).await;
     state.record(&member, organization, "endpoint.tested", id).await;
     tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint tested");
     Ok(data(ActionTest::from(sent.map_err(TriggerError::from)?)))
@@ -253,7 +255,7 @@ pub(super) async fn link(
     PathParams(id): PathParams<Uuid>,
     written: Written<WantedLink>,
 ) -> Result<Json<Data<Link>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     let WantedLink { valid_secs } = written.within(organization)?;
     state.triggers.endpoint(organization, id).await?;
     let valid_secs = valid_secs.unwrap_or(LINK_SECS);

@@ -139,7 +139,7 @@ pub(super) async fn replay(
     PathParams(id): PathParams<Uuid>,
     JsonBody(range): JsonBody<Replay>,
 ) -> Result<Json<Data<ReplayedMessages>>, ApiError> {
-    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let organization = state.authorize_endpoint_change(&member, id).await?;
     state.triggers.endpoint(organization, id).await?;
     let wanted = match range.state.as_deref() {
         None | Some("dead") => Some(JobState::Dead),

@@ -3,6 +3,7 @@
 //! These routes say whose a trigger or a delivery is, and render. What a trigger may be is decided by the rules, and the
 //! gateway serves the routes.
 
+mod adoption;
 mod anchored;
 pub(crate) mod breaker;
 mod checks;
@@ -25,12 +26,13 @@ mod written;
 pub(crate) use self::receiver_page::pages;
 pub use self::trials::ActionTest;
 use bowline_causation::{ActionKind, Automation, Journal};
-use bowline_deliveries::RedisQueue;
+use bowline_deliveries::{Author, RedisQueue};
 use bowline_http::{Action, ApiError, Member, Routes, routes};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
 use uuid::Uuid;
 
+use crate::handle::Editor;
 use crate::{ActionInput, Deliveries, Handle, Missing, TriggerError};
 
 /// The state of the routes of triggers and deliveries.
@@ -51,6 +53,14 @@ pub struct TriggerRoutes {
 }
 
 impl TriggerRoutes {
+    /// The handle through which a member writes triggers and endpoints.
+    fn triggers_as(&self, member: &Member) -> Handle {
+        self.triggers.on_behalf_of(match author_of(member) {
+            Author::Administrator => Editor::Administrator,
+            Author::Unknown | Author::Writer => Editor::Writer(self.deliveries.clone()),
+        })
+    }
+
     /// The organization of a trigger, if the member may do that to it.
     async fn organization_of(
         &self,
@@ -69,7 +79,15 @@ impl TriggerRoutes {
         let organization = self.organization_of(member, Permission::Write, trigger_id).await?;
         if member.principal.require(Permission::Admin).is_err() {
             authorize_actions(member, &self.triggers.get(organization, trigger_id).await?.actions)?;
+            self.triggers_as(member).authorize_stored(organization, trigger_id).await?;
         }
+        Ok(organization)
+    }
+
+    /// The organization of an endpoint, if the member may change the endpoint or send to it.
+    async fn authorize_endpoint_change(&self, member: &Member, id: Uuid) -> Result<TenantId, ApiError> {
+        let organization = self.organization_of_endpoint(member, Permission::Write, id).await?;
+        self.triggers_as(member).authorize_stored(organization, id).await?;
         Ok(organization)
     }
 
@@ -95,6 +113,10 @@ impl TriggerRoutes {
     }
 }
 
+fn author_of(member: &Member) -> Author {
+    if member.principal.require(Permission::Admin).is_ok() { Author::Administrator } else { Author::Writer }
+}
+
 /// Native actions act for the whole organization, which a credential that is bound to one agent may not do unless it is an administrator's.
 fn authorize_actions(member: &Member, actions: &[ActionInput]) -> Result<(), ApiError> {
     if actions.iter().any(|action| action.action_type == ActionKind::Named.as_str()) {
@@ -116,6 +138,7 @@ pub fn routes() -> Routes<TriggerRoutes> {
     Routes::default()
         .with(routes!(triggers::create, triggers::list))
         .with(routes!(triggers::get, triggers::update, triggers::delete))
+        .with(routes!(adoption::adopt))
         .with(routes!(breaker::get, breaker::set))
         .with(routes!(breaker::reset))
         .with(routes!(parts::add_condition, parts::conditions))

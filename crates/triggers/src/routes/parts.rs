@@ -33,7 +33,7 @@ pub(super) async fn add_condition(
 ) -> Result<(StatusCode, Json<Data<ConditionInput>>), ApiError> {
     let organization = state.authorize_change(&member, id).await?;
     let condition = written.within(organization)?;
-    let added = state.triggers.add_condition(organization, id, condition).await?;
+    let added = state.triggers_as(&member).add_condition(organization, id, condition).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok((StatusCode::CREATED, data(added)))
 }
@@ -71,7 +71,8 @@ pub(super) async fn update_condition(
 ) -> Result<Json<Data<ConditionInput>>, ApiError> {
     let organization = state.authorize_change(&member, id).await?;
     let condition = written.within(organization)?;
-    let updated = state.triggers.update_condition(organization, id, condition_id, condition).await?;
+    let updated =
+        state.triggers_as(&member).update_condition(organization, id, condition_id, condition).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(data(updated))
 }
@@ -88,7 +89,7 @@ pub(super) async fn delete_condition(
     PathParams((id, condition_id)): PathParams<(Uuid, Uuid)>,
 ) -> Result<StatusCode, ApiError> {
     let organization = state.authorize_change(&member, id).await?;
-    state.triggers.delete_condition(organization, id, condition_id).await?;
+    state.triggers_as(&member).delete_condition(organization, id, condition_id).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -109,7 +110,7 @@ pub(super) async fn add_action(
     let organization = state.authorize_change(&member, id).await?;
     let action = written.within(organization)?;
     authorize_actions(&member, std::slice::from_ref(&action))?;
-    let added = state.triggers.add_action(organization, id, action).await?;
+    let added = state.triggers_as(&member).add_action(organization, id, action).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok((StatusCode::CREATED, data(added)))
 }
@@ -148,7 +149,7 @@ pub(super) async fn update_action(
     let organization = state.authorize_change(&member, id).await?;
     let action = written.within(organization)?;
     authorize_actions(&member, std::slice::from_ref(&action))?;
-    let updated = state.triggers.update_action(organization, id, action_id, action).await?;
+    let updated = state.triggers_as(&member).update_action(organization, id, action_id, action).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(data(updated))
 }
@@ -165,7 +166,7 @@ pub(super) async fn delete_action(
     PathParams((id, action_id)): PathParams<(Uuid, Uuid)>,
 ) -> Result<StatusCode, ApiError> {
     let organization = state.authorize_change(&member, id).await?;
-    state.triggers.delete_action(organization, id, action_id).await?;
+    state.triggers_as(&member).delete_action(organization, id, action_id).await?;
     state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)
 }

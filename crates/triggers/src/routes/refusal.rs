@@ -30,6 +30,9 @@ impl From<TriggerError> for ApiError {
             TriggerError::Busy { retry_after_secs, .. } => {
                 Self::new(Code::BacktestsBusy, message).with_retry_after(retry_after_secs)
             }
+            TriggerError::Protected(_) => {
+                Self::auth(Code::InsufficientPermissions, "insufficient_permissions", message)
+            }
             TriggerError::Store(error) => error.into(),
         }
     }

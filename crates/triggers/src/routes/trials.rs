@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use super::TriggerRoutes;
 use super::written::Written;
+use super::{TriggerRoutes, author_of};
 use crate::rules::all_warnings;
 use crate::{
     Backtest, BacktestQuery, ConditionState, EventRef, Explanation, Rule, TestSend, TriggerError,
@@ -231,7 +231,7 @@ pub(super) async fn test(
     let test = TestSend::Stored { owner: trigger_owner(owner_id), action_id: sent_id };
     let _turn = access.turn(Work::Sends, organization).await?;
     let _bulk_turn = access.bulk_turn(organization).await;
-    let sent = state.deliveries.test_send(organization, test, event).await;
+    let sent = state.deliveries.test_send_as(author_of(&member), organization, test, event).await;
     let attempt = sent.map_err(TriggerError::from)?;
     state.record(&member, organization, "trigger.tested", trigger_id).await;
     tracing::info!(component = "api", %trigger_id, %action_id, by = member.who(), "Action tested");

@@ -53,7 +53,7 @@ pub(super) async fn create(
     let organization = member.one(Permission::Write)?;
     let input = written.within(organization)?;
     authorize_actions(&member, &input.actions)?;
-    let view = state.triggers.create(organization, input).await?;
+    let view = state.triggers_as(&member).create(organization, input).await?;
     state.record(&member, organization, "trigger.created", view.id).await;
     Ok((StatusCode::CREATED, data(with_warnings(organization, view))))
 }
@@ -116,7 +116,7 @@ pub(super) async fn update(
         ["trigger.changed", "trigger.enabled", "trigger.disabled"],
     );
     let (view, parked) =
-        state.triggers.change_and_count(organization, id, changes, expected(&headers)?).await?;
+        state.triggers_as(&member).change_and_count(organization, id, changes, expected(&headers)?).await?;
     state.record(&member, organization, done, id).await;
     let mut trigger = with_warnings(organization, view);
     if trigger.view.enabled {

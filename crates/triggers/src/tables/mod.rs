@@ -5,6 +5,7 @@
 
 mod apart;
 pub(crate) mod audit;
+pub(crate) mod authors;
 mod facts;
 mod matches;
 pub(crate) mod outages;
@@ -26,6 +27,7 @@ use bowline_store::{ChangeKind, Changes, Engine, Lease, StoreError, SubsystemMig
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
+pub use self::authors::Attribution;
 pub use self::facts::MatchingFacts;
 pub(crate) use self::facts::{match_totals, matched_events, unmatched_events};
 pub(crate) use self::matches::{Holds, commit_group, commit_handed, commit_held, is_groupable};
@@ -55,6 +57,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         48 "0048_match_totals",
         54 "0054_watches_and_outages",
         75 "0075_watches_by_time",
+        94 "0094_trigger_authors_min_75",
     ],
 };
 
@@ -77,6 +80,17 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
         trigger: TriggerRecord,
         expected: Option<u64>,
         room: TriggerRoom,
+    ) -> Result<PutTrigger, StoreError> {
+        self.put_attributed(trigger, expected, room, Attribution::Unchanged).await
+    }
+
+    /// Like [`Self::put_trigger`], and records the trigger's author in the same transaction.
+    async fn put_attributed(
+        &self,
+        trigger: TriggerRecord,
+        expected: Option<u64>,
+        room: TriggerRoom,
+        attribution: Attribution,
     ) -> Result<PutTrigger, StoreError>;
 
     /// Deletes a trigger, its state and its circuit breaker; jobs of it that no worker has begun are cancelled. False if

@@ -81,7 +81,9 @@ async fn remove_parts(tx: &mut Tx<'_>, trigger_id: Uuid) -> Result<(), Failure> 
              ORDER BY trigger_id, condition_id, tenant_id, store_id, subject FOR UPDATE";
         sql(lock).bind(trigger_id).execute(tx).await?;
     }
-    for table in ["trigger_conditions", "trigger_actions", "trigger_state", "endpoint_outages"] {
+    for table in
+        ["trigger_conditions", "trigger_actions", "trigger_state", "trigger_authors", "endpoint_outages"]
+    {
         sql(format!("DELETE FROM {table} WHERE trigger_id = $1")).bind(trigger_id).execute(tx).await?;
     }
     Ok(())

@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::removal::{Removal, remove};
 use super::{
-    MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerFilter, TriggerRecord,
-    TriggerRoom, TriggerStore, Watch, apart, matches, postgres, sqlite, watches,
+    Attribution, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerFilter,
+    TriggerRecord, TriggerRoom, TriggerStore, Watch, apart, matches, postgres, sqlite, watches,
 };
 
 /// Calls the engine's own reading function of that name.
@@ -46,24 +46,25 @@ impl TriggerStore for Triggers {
         self.0.changes()
     }
 
-    async fn put_trigger(
+    async fn put_attributed(
         &self,
         trigger: TriggerRecord,
         expected: Option<u64>,
         room: TriggerRoom,
+        attribution: Attribution,
     ) -> Result<PutTrigger, StoreError> {
         let changes = self.0.changes().clone();
         match &self.0 {
             Engine::Sqlite(store) => {
                 store
                     .with_writer(move |connection| {
-                        sqlite::put(connection, &changes, &trigger, expected, room)
+                        sqlite::put(connection, &changes, &trigger, expected, room, attribution)
                     })
                     .await
             }
-            Engine::Postgres(store) => {
-                store.counted(postgres::put(store.connections()?, &changes, &trigger, expected, room).await)
-            }
+            Engine::Postgres(store) => store.counted(
+                postgres::put(store.connections()?, &changes, &trigger, expected, room, attribution).await,
+            ),
         }
     }
 

@@ -1,4 +1,4 @@
-//! `bowline triggers create`, `update`, `delete`, `enable` and `disable`.
+//! `bowline triggers create`, `update`, `delete`, `enable`, `disable` and `adopt`.
 //!
 //! A trigger is read from a file or from standard input and sent as it is: the node judges it.
 
@@ -117,6 +117,18 @@ pub(super) async fn switch(context: &Context, one: One, enabled: bool) -> Outcom
         let parked = answer.parked_deliveries.unwrap_or(0);
         let parked = output::counted(parked, "delivery is", "deliveries are");
         output::line(&format!("trigger {id} is disabled; {parked} parked until it is enabled"))?;
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn adopt(context: &Context, one: One) -> Outcome {
+    let id = one.id.to_string();
+    let call = Call::post(&One::path(&id, &["adopt"]), &json!({}))?;
+    let Some(text) = context.call(&one.organization.on(call)).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+    } else {
+        output::line(&format!("adopted {id}: it may now reach protected destinations"))?;
     }
     Ok(Exit::Done)
 }

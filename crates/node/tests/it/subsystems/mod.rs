@@ -36,6 +36,7 @@ mod checkpoints;
 mod erasure;
 mod inbound;
 mod prepared_requests;
+mod protected_destinations;
 mod receiver;
 mod rig;
 mod stories;

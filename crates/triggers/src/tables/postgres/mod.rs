@@ -19,9 +19,10 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 pub(super) use self::listing::list;
+use crate::tables::authors::{KEEP_AUTHOR, SET_AUTHOR};
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::{
-    ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerRecord, TriggerRoom,
+    Attribution, ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerRecord, TriggerRoom,
 };
 
 const COLUMNS: &str = "t.trigger_id, t.tenant_id, t.name, t.description, t.chain_id, t.registry, t.enabled, \
@@ -46,6 +47,7 @@ pub(super) async fn put(
     trigger: &TriggerRecord,
     expected: Option<u64>,
     room: TriggerRoom,
+    attribution: Attribution,
 ) -> Result<PutTrigger, StoreError> {
     let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     // The epoch is raised first: its row is locked until the commit, so one transaction at a time counts and compares.
@@ -55,6 +57,14 @@ pub(super) async fn put(
         return Ok(outcome);
     }
     write(&mut transaction, trigger, revision, room.bytes).await.map_err(|e| refuse(&e))?;
+    let id = trigger.trigger_id;
+    if let Some(by_admin) = attribution.by_admin() {
+        let set = sqlx::query(SET_AUTHOR).bind(id).bind(signed(revision)).bind(by_admin);
+        set.execute(&mut *transaction).await.map_err(|e| refuse(&e))?;
+    } else if let Some(previous) = expected {
+        let keep = sqlx::query(KEEP_AUTHOR).bind(signed(revision)).bind(id).bind(signed(previous));
+        keep.execute(&mut *transaction).await.map_err(|e| refuse(&e))?;
+    }
     transaction.commit().await.map_err(|e| refuse_commit(&e))?;
     changes.observe(TRIGGERS, revision);
     Ok(PutTrigger::Written(revision))

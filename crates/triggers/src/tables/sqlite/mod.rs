@@ -17,9 +17,11 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
+use crate::tables::authors::{KEEP_AUTHOR, SET_AUTHOR};
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::{
-    ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerFilter, TriggerRecord, TriggerRoom,
+    Attribution, ConditionRecord, PutTrigger, StateKey, TRIGGERS, TriggerChange, TriggerFilter,
+    TriggerRecord, TriggerRoom,
 };
 
 const COLUMNS: &str = "trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful, \
@@ -50,10 +52,17 @@ pub(super) fn put(
     trigger: &TriggerRecord,
     expected: Option<u64>,
     room: TriggerRoom,
+    attribution: Attribution,
 ) -> Result<PutTrigger, Failure> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let outcome = put_in(&transaction, trigger, expected, room)?;
     if let PutTrigger::Written(revision) = outcome {
+        let id = trigger.trigger_id.as_bytes();
+        if let Some(by_admin) = attribution.by_admin() {
+            transaction.prepare_cached(SET_AUTHOR)?.execute((id, signed(revision), by_admin))?;
+        } else if let Some(previous) = expected {
+            transaction.prepare_cached(KEEP_AUTHOR)?.execute((signed(revision), id, signed(previous)))?;
+        }
         transaction.commit()?;
         changes.observe(TRIGGERS, revision);
     }

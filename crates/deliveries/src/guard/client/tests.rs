@@ -1,0 +1,49 @@
+//! The addresses that the guarded client rejects, and the certificates that it reads.
+//!
+//! These tests reach private fields; `tests/it/webhooks.rs` covers the client through the public interface.
+
+use super::*;
+
+#[test]
+fn every_spelling_of_a_private_address_is_refused() {
+    let http = GuardedClient::new(AllowList::default());
+    for bad in [
+        "http://127.0.0.1/",
+        "http://0x7f.1/",
+        "http://2130706433/",
+        "http://017700000001/",
+        "http://[::1]/",
+        "http://[::ffff:10.0.0.1]/",
+        "http://169.254.169.254/latest",
+        "ftp://example.com/",
+        "file:///etc/passwd",
+    ] {
+        let failure = http.client(&bad.parse().unwrap()).unwrap_err();
+        assert_eq!((failure.code, failure.fault), (FailureCode::AddressBlocked, Fault::Action), "{bad}");
+    }
+    assert!(http.client(&"https://1.1.1.1/".parse().unwrap()).is_ok());
+}
+
+#[test]
+fn plain_http_reads_no_certificates() {
+    let http = GuardedClient::new(AllowList::default());
+    assert!(http.client(&"http://1.1.1.1/".parse().unwrap()).is_ok());
+    assert!(http.guarded.secure.get().is_none() && http.open.secure.get().is_none());
+}
+
+#[tokio::test]
+async fn a_name_is_judged_by_what_it_resolves_to() {
+    let forbidden = bowline_conformance::Tripwire::start();
+    let http = GuardedClient::new(AllowList::default());
+    let request = HttpRequest {
+        method: Method::POST,
+        url: format!("http://localhost:{}/secret?token=abc", forbidden.port()).parse().unwrap(),
+        headers: HeaderMap::new(),
+        body: None,
+        time_max: Duration::from_secs(5),
+    };
+    let failure = http.send(request).await.unwrap_err();
+    assert_eq!((failure.code, failure.fault), (FailureCode::AddressBlocked, Fault::Action), "{failure:?}");
+    assert!(!failure.message.contains("secret") && !failure.message.contains("abc"), "{failure:?}");
+    forbidden.assert_no_connection();
+}

@@ -1,0 +1,188 @@
+//! Decides which deliveries must avoid an organization's protected destinations.
+//!
+//! A program or a private address grants authority by itself, so once an action that requires approval uses one, only what an
+//! administrator wrote may reach it. Named actions report their definitions and triggers their authors, both through
+//! [`crate::JobOwners`]. `guard::protected` compares the destinations.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_store::{Diagnostics, StoreError};
+use bowline_types::TenantId;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::Deliveries;
+use crate::actions::Destination;
+use crate::dispatch::CALL_OWNER;
+use crate::guard::ProtectedDestinations;
+use crate::service::DeliveryContext;
+use crate::tables::ActionRecord;
+
+/// Organizations in the cache. It is cleared when it is full.
+const CACHED_MAX: usize = 10_000;
+
+/// How long an unreadable action is cached. A repair or a new key does not raise the epoch.
+const INCOMPLETE_TTL: Duration = Duration::from_secs(5);
+
+/// Who is responsible for an owner's actions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Author {
+    /// An administrator wrote or adopted them.
+    Administrator,
+    /// Nobody is recorded for this revision, as after an upgrade. They may reach protected destinations.
+    Unknown,
+    /// A credential without the `admin` permission wrote them.
+    Writer,
+}
+
+/// The author of an owner at one revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Authorship {
+    /// The author.
+    pub author: Author,
+    /// The revision, as in [`crate::JobOwners::revision`].
+    pub revision: u64,
+}
+
+/// A named action that requires approval, or that is damaged and may require it.
+#[derive(Debug, Clone)]
+pub struct ProtectingAction {
+    /// Its organization.
+    pub tenant_id: TenantId,
+    /// Its name, or its ID if it is damaged.
+    pub name: String,
+    /// `None` if it is damaged.
+    pub record: Option<ActionRecord>,
+}
+
+/// Reads the protecting actions of all organizations, for the doctor.
+pub type InspectProtectingActions =
+    for<'a> fn(&'a dyn Diagnostics) -> BoxFuture<'a, Result<Vec<ProtectingAction>, StoreError>>;
+
+/// A trigger or an endpoint that reaches a protected destination, and that no administrator wrote or adopted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnadoptedOwner {
+    /// `trigger` or `endpoint`.
+    pub kind: &'static str,
+    /// Its ID.
+    pub id: Uuid,
+    /// Its name.
+    pub name: String,
+    /// Whether its deliveries fail. Those of an unknown author are still sent.
+    pub is_blocked: bool,
+}
+
+/// The port through which named actions find what else reaches their destinations.
+#[async_trait]
+pub trait DestinationUsers: Debug + Send + Sync {
+    /// What reaches the destination of this action, which need not be stored, without an administrator's consent.
+    async fn unadopted(&self, action: ProtectingAction) -> Result<Vec<UnadoptedOwner>, StoreError>;
+}
+
+/// The protected destinations of recent organizations.
+#[derive(Debug, Default)]
+pub(crate) struct ProtectionCache(Mutex<HashMap<TenantId, CachedProtection>>);
+
+#[derive(Debug)]
+struct CachedProtection {
+    /// The epoch of named actions before they were read.
+    epoch: u64,
+    read_at: Instant,
+    destinations: Arc<ProtectedDestinations>,
+}
+
+impl Deliveries {
+    /// Reads an organization's protected destinations, including those that another node has only just defined.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn protected_destinations(
+        &self,
+        tenant_id: TenantId,
+    ) -> Result<ProtectedDestinations, StoreError> {
+        self.0.read_protection(tenant_id).await
+    }
+
+    /// The destinations that these actions protect.
+    pub fn protected_by(&self, actions: Vec<ProtectingAction>) -> ProtectedDestinations {
+        self.0.protected_by(actions)
+    }
+
+    /// The destination of a stored action, if it has one. If its secrets are unreadable, the masked settings decide.
+    pub fn destination_of(&self, tenant_id: TenantId, action: &ActionRecord) -> Option<Destination> {
+        self.0.actions.open_destination(tenant_id, action).unwrap_or_else(|_| Destination::of_masked(action))
+    }
+}
+
+impl DeliveryContext {
+    /// An organization's protected destinations, or `None` if this process cannot reach any.
+    pub(crate) async fn cached_protection(
+        &self,
+        tenant_id: TenantId,
+    ) -> Result<Option<Arc<ProtectedDestinations>>, StoreError> {
+        let Some(named) = self.owners.get(&CALL_OWNER) else { return Ok(None) };
+        if self.actions.reaches_only_public(tenant_id) {
+            return Ok(None);
+        }
+        // Taken before the read, so that a change during the read invalidates the entry.
+        let epoch = named.revision();
+        let destinations = match self.protection.get(tenant_id, epoch) {
+            Some(destinations) => destinations,
+            None => {
+                let destinations = Arc::new(self.read_protection(tenant_id).await?);
+                self.protection.insert(tenant_id, epoch, Arc::clone(&destinations));
+                destinations
+            }
+        };
+        Ok((!destinations.is_empty()).then_some(destinations))
+    }
+
+    pub(crate) async fn read_protection(
+        &self,
+        tenant_id: TenantId,
+    ) -> Result<ProtectedDestinations, StoreError> {
+        let actions = match self.owners.get(&CALL_OWNER) {
+            Some(named) => named.protecting_actions(tenant_id).await?,
+            None => Vec::new(),
+        };
+        Ok(self.protected_by(actions))
+    }
+
+    fn protected_by(&self, actions: Vec<ProtectingAction>) -> ProtectedDestinations {
+        let mut protected = ProtectedDestinations::default();
+        for ProtectingAction { tenant_id, name, record } in actions {
+            match record.map(|record| self.actions.open_destination(tenant_id, &record)) {
+                Some(Ok(Some(destination))) => protected.add(name, destination),
+                Some(Ok(None)) => {}
+                Some(Err(_)) | None => protected.add_unreadable(name),
+            }
+        }
+        protected
+    }
+}
+
+impl ProtectionCache {
+    fn get(&self, tenant_id: TenantId, epoch: u64) -> Option<Arc<ProtectedDestinations>> {
+        let entries = self.entries();
+        let cached = entries.get(&tenant_id)?;
+        let is_expired = !cached.destinations.is_complete() && cached.read_at.elapsed() >= INCOMPLETE_TTL;
+        (cached.epoch == epoch && !is_expired).then(|| Arc::clone(&cached.destinations))
+    }
+
+    fn insert(&self, tenant_id: TenantId, epoch: u64, destinations: Arc<ProtectedDestinations>) {
+        let mut entries = self.entries();
+        if entries.len() >= CACHED_MAX {
+            entries.clear();
+        }
+        entries.insert(tenant_id, CachedProtection { epoch, read_at: Instant::now(), destinations });
+    }
+
+    fn entries(&self) -> MutexGuard<'_, HashMap<TenantId, CachedProtection>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

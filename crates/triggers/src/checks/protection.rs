@@ -1,0 +1,27 @@
+//! Finds triggers and endpoints that reach a protected destination, and that no administrator wrote or adopted.
+//!
+//! Those of an earlier release still bypass the approval, and the deliveries of the others fail. Both need a decision.
+
+use bowline_runtime::Finding;
+
+use super::TriggerFacts;
+
+/// Triggers and endpoints that a finding names.
+const NAMED_MAX: usize = 10;
+
+const PROBLEM: &str = "triggers or endpoints reach the destination of an action that requires approval, and no \
+                       administrator has adopted them";
+const FIX: &str = "review each one, then run `bowline triggers adopt ID` or delete it";
+
+pub(super) fn protected_destinations(facts: &TriggerFacts) -> Finding {
+    match &facts.unadopted {
+        Err(reason) => Finding::skipped(format!("no store: {reason}")),
+        Ok(found) if found.is_empty() => {
+            Finding::ok("no unadopted trigger or endpoint reaches a protected destination")
+        }
+        Ok(found) => {
+            let finding = Finding::fail(PROBLEM, FIX).with("unadopted", found.len());
+            found.iter().take(NAMED_MAX).fold(finding, |finding, owner| finding.with(owner.kind, owner.id))
+        }
+    }
+}

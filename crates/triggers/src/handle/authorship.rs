@@ -1,0 +1,133 @@
+//! Records who changes a trigger or an endpoint, and keeps everyone but administrators away from protected destinations.
+//!
+//! Every write passes [`Handle::authorize_write`], so a route cannot skip the check of what it stores. A name can resolve
+//! differently later, which is why workers check the recorded author again at dispatch.
+
+use bowline_deliveries::tables::ActionRecord;
+use bowline_deliveries::{Deliveries, ProtectedDestinations};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use super::Handle;
+use crate::endpoint_ref::endpoint_of;
+use crate::tables::{Attribution, PutTrigger, TriggerRecord, TriggerRoom};
+use crate::{Missing, TriggerError, rules};
+
+/// On whose behalf a [`Handle`] writes.
+#[derive(Debug, Clone)]
+pub(crate) enum Editor {
+    /// The node, as for an agent's subscription. What it writes gets no access to protected destinations.
+    Node,
+    Administrator,
+    /// A credential without the `admin` permission. The deliveries know the protected destinations.
+    Writer(Deliveries),
+}
+
+impl Handle {
+    /// This handle, writing on behalf of that editor.
+    pub(crate) fn on_behalf_of(&self, editor: Editor) -> Self {
+        Self(self.0.clone(), editor)
+    }
+
+    /// Records that an administrator accepts a trigger or an endpoint as it is, and returns it with its new revision.
+    pub(crate) async fn adopt(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+        expected: Option<u64>,
+    ) -> Result<TriggerRecord, TriggerError> {
+        let record = self.trigger_or_endpoint(tenant_id, id).await?;
+        let record = record.ok_or(TriggerError::Absent(Missing::Trigger))?;
+        // It is not retried after a concurrent change, which the administrator has not seen.
+        let expected = expected.unwrap_or(record.revision);
+        if expected != record.revision {
+            return Err(TriggerError::Changed { revision: record.revision });
+        }
+        let bytes = rules::memory_of(&record).unwrap_or(0);
+        let room = TriggerRoom { bytes, triggers_max: u64::MAX, bytes_max: u64::MAX };
+        let tables = &self.0.tables;
+        match tables.put_attributed(record.clone(), Some(expected), room, Attribution::Administrator).await? {
+            PutTrigger::Written(revision) => Ok(TriggerRecord { revision, ..record }),
+            PutTrigger::Absent => Err(TriggerError::Absent(Missing::Trigger)),
+            PutTrigger::Changed(revision) => Err(TriggerError::Changed { revision }),
+            PutTrigger::TooMany { max } => Err(TriggerError::TooMany { max }),
+            PutTrigger::TooLarge { max } => Err(TriggerError::TooLarge { max }),
+        }
+    }
+
+    /// Checks that the editor may manage a stored trigger or endpoint. One that does not exist passes.
+    pub(crate) async fn authorize_stored(&self, tenant_id: TenantId, id: Uuid) -> Result<(), TriggerError> {
+        if matches!(self.editor(), Editor::Writer(_))
+            && let Some(record) = self.trigger_or_endpoint(tenant_id, id).await?
+        {
+            self.authorize_write(None, &record).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the editor may replace `before` with `record`, and returns whose work that is.
+    pub(super) async fn authorize_write(
+        &self,
+        before: Option<&TriggerRecord>,
+        record: &TriggerRecord,
+    ) -> Result<Attribution, TriggerError> {
+        match self.editor() {
+            Editor::Node => Ok(Attribution::Writer),
+            // An administrator who only disables or renames a trigger does not vouch for its actions.
+            Editor::Administrator if before.is_some_and(|before| has_same_actions(before, record)) => {
+                Ok(Attribution::Unchanged)
+            }
+            Editor::Administrator => Ok(Attribution::Administrator),
+            Editor::Writer(deliveries) => {
+                let protected = deliveries.protected_destinations(record.tenant_id).await?;
+                if !protected.is_empty() {
+                    if let Some(before) = before {
+                        Box::pin(self.check_destinations(deliveries, &protected, before)).await?;
+                    }
+                    Box::pin(self.check_destinations(deliveries, &protected, record)).await?;
+                }
+                Ok(Attribution::Writer)
+            }
+        }
+    }
+
+    async fn check_destinations(
+        &self,
+        deliveries: &Deliveries,
+        protected: &ProtectedDestinations,
+        record: &TriggerRecord,
+    ) -> Result<(), TriggerError> {
+        for action in &record.actions {
+            let endpoint = match endpoint_of(action) {
+                Some(id) => self.trigger_or_endpoint(record.tenant_id, id).await?,
+                None => None,
+            };
+            let sender = endpoint.as_ref().and_then(|endpoint| endpoint.actions.first()).unwrap_or(action);
+            if let Some(destination) = deliveries.destination_of(record.tenant_id, sender) {
+                protected.check(&destination).await.map_err(TriggerError::Protected)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn trigger_or_endpoint(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+    ) -> Result<Option<TriggerRecord>, TriggerError> {
+        Ok(self.0.tables.trigger(id).await?.filter(|record| record.tenant_id == tenant_id))
+    }
+
+    fn editor(&self) -> &Editor {
+        &self.1
+    }
+}
+
+/// Encrypted secrets are not compared, because every write encrypts them anew.
+fn has_same_actions(before: &TriggerRecord, after: &TriggerRecord) -> bool {
+    let is_same = |old: &ActionRecord, new: &ActionRecord| {
+        old.action_type == new.action_type && old.config == new.config
+    };
+    before.actions.len() == after.actions.len()
+        && before.actions.iter().zip(&after.actions).all(|(old, new)| is_same(old, new))
+}

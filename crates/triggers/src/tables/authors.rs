@@ -1,0 +1,125 @@
+//! Who wrote each trigger and endpoint, which decides whether it may reach a protected destination.
+//!
+//! The row is written in the trigger's own transaction. An administrator's row covers one revision, so a change by a release
+//! that records no author does not pass as that administrator's.
+
+use bowline_deliveries::tables::ActionRecord;
+use bowline_deliveries::{Author, Authorship};
+use bowline_store::sql::{Row, Statement, decode, sql};
+use bowline_store::{Diagnostics, Engine, StoreError};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use crate::endpoint_ref::{ENDPOINT, endpoint_of};
+
+/// Takes the trigger, its new revision and whether an administrator wrote it.
+pub(super) const SET_AUTHOR: &str = "INSERT INTO trigger_authors VALUES ($1, $2, $3)
+    ON CONFLICT (trigger_id) DO UPDATE SET revision = excluded.revision, by_admin = excluded.by_admin";
+
+/// Takes the new revision, the trigger and its previous revision.
+pub(super) const KEEP_AUTHOR: &str =
+    "UPDATE trigger_authors SET revision = $1 WHERE trigger_id = $2 AND revision = $3";
+
+/// Whose work a write of a trigger is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attribution {
+    /// An administrator's.
+    Administrator,
+    /// That of a credential without the `admin` permission.
+    Writer,
+    /// That of the previous revision's author.
+    Unchanged,
+}
+
+/// An action of a trigger or an endpoint, with the author of the whole.
+#[derive(Debug)]
+pub(crate) struct AuthoredAction {
+    pub(crate) trigger_id: Uuid,
+    pub(crate) name: String,
+    pub(crate) is_endpoint: bool,
+    pub(crate) author: Author,
+    pub(crate) action: ActionRecord,
+}
+
+impl Attribution {
+    /// The column `by_admin`, if the write sets it.
+    pub(super) fn by_admin(self) -> Option<bool> {
+        match self {
+            Self::Administrator => Some(true),
+            Self::Writer => Some(false),
+            Self::Unchanged => None,
+        }
+    }
+}
+
+/// The author that counts for the deliveries of a trigger or an endpoint.
+pub(crate) async fn authorship(engine: &Engine, trigger_id: Uuid) -> Result<Authorship, StoreError> {
+    const SQL: &str =
+        "SELECT t.tenant_id, t.is_endpoint, t.revision, a.by_admin, a.revision AS authored_revision
+        FROM triggers t LEFT JOIN trigger_authors a ON a.trigger_id = t.trigger_id
+        WHERE t.trigger_id = $1 AND t.deleted_at IS NULL";
+    let Some(row) = sql(SQL).bind(trigger_id).read_one(engine).await? else {
+        return Ok(Authorship { author: Author::Writer, revision: 0 });
+    };
+    let mut author = author_of(&row)?;
+    if author != Author::Writer && row.get::<bool>("is_endpoint")? {
+        // An endpoint's job does not record which trigger led to it, so the least trusted of them counts.
+        let filter = format!("AND NOT a.by_admin AND x.action_type = '{ENDPOINT}'");
+        let rows = select_actions(row.get("tenant_id")?, &filter).read(engine).await?;
+        let references = decode(&rows, authored_action)?;
+        if references.iter().any(|reference| endpoint_of(&reference.action) == Some(trigger_id)) {
+            author = Author::Writer;
+        }
+    }
+    Ok(Authorship { author, revision: row.get("revision")? })
+}
+
+/// The actions of all of an organization's triggers and endpoints, ordered by their ID. The quotas of triggers bound the result.
+pub(crate) async fn actions(engine: &Engine, tenant_id: TenantId) -> Result<Vec<AuthoredAction>, StoreError> {
+    decode(&select_actions(tenant_id, "").read(engine).await?, authored_action)
+}
+
+/// Like [`actions`], for the doctor.
+pub(crate) async fn inspect_actions(
+    inspector: &dyn Diagnostics,
+    tenant_id: TenantId,
+) -> Result<Vec<AuthoredAction>, StoreError> {
+    decode(&select_actions(tenant_id, "").inspect(inspector).await?, authored_action)
+}
+
+fn select_actions(tenant_id: TenantId, filter: &str) -> Statement {
+    let text = format!(
+        "SELECT t.trigger_id, t.name, t.is_endpoint, t.revision, a.by_admin, a.revision AS authored_revision,
+             x.action_id, x.action_type, x.priority, x.config, x.sealed
+         FROM triggers t JOIN trigger_actions x ON x.trigger_id = t.trigger_id
+             LEFT JOIN trigger_authors a ON a.trigger_id = t.trigger_id
+         WHERE t.tenant_id = $1 AND t.deleted_at IS NULL {filter} ORDER BY t.trigger_id"
+    );
+    sql(text).bind(tenant_id)
+}
+
+fn authored_action(row: &Row) -> Result<AuthoredAction, StoreError> {
+    Ok(AuthoredAction {
+        trigger_id: row.get("trigger_id")?,
+        name: row.get("name")?,
+        is_endpoint: row.get("is_endpoint")?,
+        author: author_of(row)?,
+        action: ActionRecord {
+            action_id: row.get("action_id")?,
+            action_type: row.get("action_type")?,
+            priority: row.get("priority")?,
+            config: row.get("config")?,
+            sealed: row.get("sealed")?,
+        },
+    })
+}
+
+fn author_of(row: &Row) -> Result<Author, StoreError> {
+    let revision: u64 = row.get("revision")?;
+    let is_current = row.get::<Option<u64>>("authored_revision")? == Some(revision);
+    Ok(match row.get::<Option<bool>>("by_admin")? {
+        Some(false) => Author::Writer,
+        Some(true) if is_current => Author::Administrator,
+        Some(true) | None => Author::Unknown,
+    })
+}
