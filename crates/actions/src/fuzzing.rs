@@ -22,6 +22,16 @@ pub fn check(input: &str) -> Option<bool> {
     let (definition, arguments) = (check_definition(definition), check_arguments(arguments));
     let (definition, (arguments, signed)) = definition.zip(arguments)?;
     let is_permitted = check_caller(&definition, caller);
+    if let (Some(secrets), Some(arguments)) = (&definition.secrets, arguments.as_object())
+        && !bowline_deliveries::check_preparation(
+            &definition.action_type,
+            &definition.config,
+            secrets,
+            arguments,
+        )
+    {
+        return None;
+    }
     let requires_approval = definition.requires_approval(&arguments);
     assert_eq!(definition.requires_approval(&signed), requires_approval);
     if let Some(source) = &definition.input_schema {
@@ -82,9 +92,13 @@ mod tests {
 
     #[test]
     fn the_seeds_reach_every_decision() {
-        for (name, expected) in
-            [("approval", Some(true)), ("numbers", Some(false)), ("inexact", None), ("null_approval", None)]
-        {
+        for (name, expected) in [
+            ("approval", Some(true)),
+            ("secrets", Some(true)),
+            ("numbers", Some(false)),
+            ("inexact", None),
+            ("null_approval", None),
+        ] {
             assert_eq!(check(&fs::read_to_string(format!("{SEEDS}/{name}")).unwrap()), expected, "{name}");
         }
     }

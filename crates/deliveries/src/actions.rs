@@ -39,9 +39,11 @@ use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
 pub use self::destination::Destination;
 pub(crate) use self::echo::EchoedSecrets;
+use self::endpoint::opaque_endpoint_of;
 pub(crate) use self::endpoint::{chat_endpoint_of, endpoint_of};
 pub use self::named::{ActionDraft, ConfigChange, NamedActionRules, SealedAction, conceal_config};
 pub use self::ordering::OrderingRule;
+pub use self::preparation::fuzzing::check_preparation;
 pub(crate) use self::preparation::{CallSource, RenderedCall};
 pub use self::preparation::{Preparation, PreparationError};
 pub(crate) use self::references::DeclaredSecrets;
@@ -142,6 +144,9 @@ impl Actions {
             action.endpoint = self.endpoint(&action.kind, &open.config);
             action.echoed = EchoedSecrets::new(declared.0.values().map(|secret| secret.as_str()));
             action.declared = declared;
+        } else if record.is_named() {
+            // Every reader sees the names of circuit breakers, and this path may hold an undeclared secret.
+            action.endpoint = opaque_endpoint_of(&action.destination, &action.endpoint);
         }
         Ok(Arc::new(action))
     }

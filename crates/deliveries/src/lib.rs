@@ -35,6 +35,8 @@ mod tools;
 mod uncertainty;
 mod workers;
 
+#[doc(hidden)]
+pub use actions::check_preparation;
 pub use actions::{
     ActionDraft, ActionRules, ActionScope, ConfigChange, Destination, MASK, NamedActionRules, OrderingRule,
     Preparation, PreparationError, RequestView, SealedAction, SealedConfig, SecretRotation, TemplateNames,

@@ -20,6 +20,14 @@ pub(crate) fn chat_endpoint_of(address: &str) -> String {
     name(address, true)
 }
 
+/// An endpoint's name that shows only its destination.
+pub(super) fn opaque_endpoint_of(destination: &str, endpoint: &str) -> String {
+    if endpoint == destination {
+        return destination.to_owned();
+    }
+    format!("{destination} #{}", hex::encode(&Sha256::digest(endpoint.as_bytes())[..4]))
+}
+
 fn name(address: &str, is_chat: bool) -> String {
     let whole = without_query(address);
     let shown = replaced_for(whole, is_chat, |_, _| Some(MASK.to_owned()));

@@ -141,11 +141,14 @@ impl ActionRecord {
     /// The text of [`Self::config`] for a named action.
     pub fn named_config(config: &Map<String, Value>, declares_secrets: bool) -> String {
         let mut config = config.clone();
-        if declares_secrets {
-            // No trigger can have this setting.
-            config.insert(SECRETS.to_owned(), Value::Bool(true));
-        }
+        // No trigger can have this setting.
+        config.insert(SECRETS.to_owned(), Value::Bool(declares_secrets));
         Value::Object(config).to_string()
+    }
+
+    /// Whether it is a named action.
+    pub(super) fn is_named(&self) -> bool {
+        object(&self.config).is_ok_and(|config| config.contains_key(SECRETS))
     }
 }
 
@@ -182,7 +185,7 @@ impl Actions {
         let text = secrets.get(WHOLE_CONFIG).map_or(record.config.as_str(), |text| text.as_str());
         let mut config =
             object(text).map_err(|problem| Failure::of_action(FailureCode::ActionUnreadable, problem))?;
-        if config.remove(SECRETS).is_none() {
+        if config.remove(SECRETS) != Some(Value::Bool(true)) {
             put_back(&mut config, &secrets);
             return Ok(OpenConfig { config, declared: None });
         }

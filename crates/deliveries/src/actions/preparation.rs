@@ -3,6 +3,8 @@
 //! The result depends on nothing else: not on the node's settings, the time or the value of a declared secret. Arguments are only
 //! ever values of a template, never its source.
 
+pub(crate) mod fuzzing;
+
 use std::collections::BTreeMap;
 
 use bowline_causation::ActionKind;

@@ -11,6 +11,7 @@ use super::action::Kind;
 use super::secrets::HARMLESS_HEADERS;
 use super::{Action, Actions, AttemptInput, MASK, url_secrets};
 use crate::Deliveries;
+use crate::dispatch::CALL_OWNER;
 use crate::guard::HttpRequest;
 use crate::outcome::Failure;
 use crate::tables::{AttemptRecord, JobRecord};
@@ -101,6 +102,10 @@ impl Deliveries {
         attempt: Option<&AttemptRecord>,
     ) -> Result<Result<RequestView, String>, StoreError> {
         let (job_owner, action_id) = (record.job.owner, record.job.action_id);
+        // Rendering its settings would show any reader the secrets that they do not declare.
+        if job_owner.kind == CALL_OWNER {
+            return Ok(Err("the request of a call is recorded in its event `action.requested`".to_owned()));
+        }
         let deleted = || Ok(Err("the action was deleted or replaced".to_owned()));
         let Some(owners) = self.0.owners.get(&job_owner.kind) else { return deleted() };
         let Some(owner) = owners.owner(job_owner.id).await? else { return deleted() };

@@ -50,8 +50,10 @@ async fn raw_server(response: String) -> String {
     tokio::spawn(async move {
         let mut open = Vec::new();
         while let Ok((mut connection, _)) = listener.accept().await {
-            connection.read(&mut [0; 4_096]).await.ok();
-            connection.write_all(response.as_bytes()).await.ok();
+            let has_request = connection.read(&mut [0; 4_096]).await.is_ok_and(|bytes| bytes > 0);
+            if has_request {
+                connection.write_all(response.as_bytes()).await.ok();
+            }
             open.push(connection);
         }
     });

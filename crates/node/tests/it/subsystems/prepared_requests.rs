@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::actions::{approve, require_review, start_with_reviewer};
 use super::receiver::Receiver;
-use super::rig::{Rig, text};
+use super::rig::{Rig, text, until};
 
 on_both_stores! {
     arguments_are_never_dropped,
@@ -182,6 +182,18 @@ async fn undeclared_secrets_stay_hidden(database: Arc<TestDatabase>) {
     assert_eq!((sent.line.as_str(), &sent.body), ("POST /hush?a=hush", &json!({ "pin": "hush" })));
     let bundle = rig.admin.post(&format!("/api/v1/stories/{id}/bundle"), json!({})).await.success();
     assert!(!bundle.to_string().contains("hush"), "{bundle}");
+
+    // Repeated failures open a circuit breaker, which is named after its endpoint.
+    receiver.script(&[503; 20]);
+    let failing = json!({ "url": config["url"], "max_attempts": 20, "retry_secs": [0] });
+    rig.define_action("failing", "", json!({ "config": failing, "idempotent": true })).await;
+    rig.start_call("failing", request("k", json!({}))).await;
+    let breakers = async || writer.get("/api/v1/deliveries/circuit-breakers").await.success().to_string();
+    until(async || breakers().await.contains("127.0.0.1")).await;
+    let delivery = writer.get(&format!("/api/v1/deliveries/{id}")).await.success();
+    for shown in [delivery.to_string(), breakers().await] {
+        assert!(!shown.contains("hush"), "{shown}");
+    }
     rig.stop().await;
 }
 
