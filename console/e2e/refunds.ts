@@ -73,5 +73,33 @@ export async function setUpRefunds({ ask, append, stream }: Node) {
   };
   const createKey = async (permissions: object): Promise<string> =>
     (await ask(`api/v1/agents/${randomUUID()}/api-keys`, { tenantId: stream.tenant_id, ...permissions })).apiKey;
-  return { provider, providerUrl: server.url, addTrigger, start, approve, untilCall, createKey, stop: server.stop };
+  /** Has an agent call an action that declares its secret, and returns the ID of the approval request. */
+  const requestPayment = async (more: object = {}): Promise<string> => {
+    const agentId = randomUUID();
+    const payment = {
+      description: "Pays a supplier's invoice from the operating account.",
+      action_type: "rest",
+      secrets: { key: "test-only-bank-key" },
+      config: { url: `${server.url}/payments`, headers: { Authorization: "Bearer {{ secrets.key }}" } },
+      approval: { role: "FINANCE", when: { field: "amount", op: "gt", value: 1000 }, expires: "7d" },
+      callers: ["client:billing-agent"],
+      clients: { "billing-agent": agentId },
+    };
+    await ask("api/v1/actions/pay_supplier", payment, undefined, "PUT");
+    const { apiKey } = await ask(`api/v1/agents/${agentId}/api-keys`, { tenantId: stream.tenant_id, callOnly: true });
+    const invoice = { number: "2027-0142", supplier: "Example Freight Ltd", iban: "GB33BUKB20201555555555" };
+    const call = { arguments: { amount: 48200.5, currency: "GBP", invoice, ...more }, idempotency_key: randomUUID() };
+    return (await ask("api/v1/actions/pay_supplier/calls", call, apiKey)).data.approval_id;
+  };
+  return {
+    requestPayment,
+    provider,
+    providerUrl: server.url,
+    addTrigger,
+    start,
+    approve,
+    untilCall,
+    createKey,
+    stop: server.stop,
+  };
 }

@@ -109,6 +109,7 @@ export async function startSite(isHostile: boolean) {
   const rating = await until("the rating is on the line", async () => (await node.ask("api/v1/events?chainId=31337")).data[0]);
   await until("the Casper recording is on the line", async () => (await node.ask("api/v1/casper/status")).blocks.highest >= 73);
   const { tenant_id, store_id } = await node.ask("api/v1/casper/status");
+  const ofCall = await fillActions(node, named, receiver.url);
   const stop = () => {
     for (const part of [node, evm, casper, receiver]) part.stop();
   };
@@ -117,7 +118,7 @@ export async function startSite(isHostile: boolean) {
     evmBlock: rating.block_number,
     ofCasper: `tenant_id=${tenant_id}&store_id=${store_id}`,
   };
-  return { ...node, ...line, ...agents, ...approvals, ...chain, ...ofChains, billing, stop };
+  return { ...node, ...line, ...agents, ...approvals, ...chain, ...ofChains, ofCall, billing, stop };
 }
 
 type Named = (name: string) => string;
@@ -180,6 +181,23 @@ async function fillLine({ ask, append, sign, client, stream }: Node, named: Name
     endpointId: endpoint.data.id,
     deliveryId: dead[0].id,
   };
+}
+
+async function fillActions({ ask, stream }: Node, named: Named, receiver: string) {
+  const agentId = randomUUID();
+  const definition = {
+    description: named("Notifies a customer."),
+    action_type: "rest",
+    secrets: {},
+    config: { url: `${receiver}/notices` },
+    callers: ["client:support"],
+    clients: { support: agentId },
+  };
+  await ask("api/v1/actions/notify", definition, undefined, "PUT");
+  const { apiKey } = await ask(`api/v1/agents/${agentId}/api-keys`, { tenantId: stream.tenant_id, callOnly: true });
+  const request = { arguments: { text: named("Your order has shipped.") }, idempotency_key: "o-17" };
+  const { data } = await ask("api/v1/actions/notify/calls?wait=20", request, apiKey);
+  return { tenant: stream.tenant_id, id: data.id as string };
 }
 
 export async function fillAgents({ ask }: Node, named: Named) {

@@ -123,6 +123,27 @@ test("Home leads to an unknown call, which is resolved and then retried", async 
   await heading("Idle");
 });
 
+test("an unknown call is found under Actions, and its delivery leads to it", async () => {
+  refunds.provider.status = 500;
+  const { callId } = await refunds.start("o-21", 20, "unknown");
+  await until("its job has ended", async () => (await node.ask(`api/v1/deliveries/${callId}`)).data.state === "dead");
+  await open(page, `delivery?id=${callId}`);
+  await told(page, /may have taken effect/);
+  expect(await button(page, "Redeliver…").count()).toBe(0);
+  await link("Call of refund").click();
+  await heading("Call of refund Outcome unknown");
+  await expectAccessible();
+  await open(page, `actions?tenant_id=${node.stream.tenant_id}&state=unknown`);
+  await expectAccessible();
+  await link(`refund ${callId.slice(0, 8)}`).click();
+  await page.getByLabel("Outcome").selectOption("succeeded");
+  await page.getByLabel("Reason").fill("The provider has this refund");
+  await confirm("Resolve…", "Resolve");
+  await heading("Call of refund Succeeded");
+  await open(page, "stories");
+  await page.locator("tr", { hasText: "o-21" }).getByText("Succeeded").waitFor();
+});
+
 test("cancelling asks first, and cancels the call that awaits approval", async () => {
   const { id } = await refunds.start("o-18", 900, "awaiting_approval");
   await open(page, `story?id=${id}`);

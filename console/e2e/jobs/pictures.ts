@@ -3,6 +3,7 @@
 import { writeFileSync } from "node:fs";
 import { button, open, openBrowser, signIn, told } from "../browser";
 import { until } from "../neighbours";
+import { enterPassword } from "../office";
 import { setUpRefunds } from "../refunds";
 import { startSite } from "../site";
 
@@ -46,6 +47,11 @@ export default async function (): Promise<void> {
         await told(page, "8. delivery.succeeded");
         await told(page, /^Idle$/);
       });
+      const request = await refunds.requestPayment();
+      await open(page, `person?organization=${site.stream.tenant_id}`);
+      await enterPassword(page, "fay");
+      await told(page, "pay_supplier by billing-agent");
+      await take("card", `approval?id=${request}`);
     } finally {
       refunds.stop();
     }

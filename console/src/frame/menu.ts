@@ -1,6 +1,8 @@
 // All pages by their names in the address, the sections that they belong to, and who may open them.
 
 import { person, session } from "../api/client";
+import { action, actions } from "../pages/actions/actions";
+import { call } from "../pages/actions/call";
 import { agent } from "../pages/agents/agent";
 import { agents } from "../pages/agents/agents";
 import { cluster } from "../pages/agents/cluster";
@@ -50,6 +52,7 @@ export interface Entry {
 export const SECTIONS: { text: string; entries: Entry[] }[] = [
   { text: "Home", entries: [{ text: "Home", key: "h", pages: { home, find } }] },
   { text: "Stories", entries: [{ text: "Stories", key: "r", pages: { stories, story } }] },
+  { text: "Actions", entries: [{ text: "Actions", key: "x", pages: { actions, action, call } }] },
   {
     text: "Events",
     entries: [

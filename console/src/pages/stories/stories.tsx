@@ -12,6 +12,7 @@ import { Pages, Table } from "../../ui/lists";
 import { STATUSES, StoryStatus } from "../../ui/Story";
 import { CommandLine, Heading, Id, Link, Sentence, Time } from "../../ui/values";
 import { loadAccess, OrganizationField } from "../access";
+import { CallState } from "../actions/CallTable";
 import { loadName } from "./names";
 import { problemPage } from "./Problems";
 import { elapsed } from "./spans";
@@ -104,6 +105,13 @@ function StoryName({ story }: { story: StoryRow }) {
   );
 }
 
+/** An idle story has nothing pending, so the outcomes of its calls say more. */
+function StatusOrOutcome({ status, calls }: StoryRow) {
+  const states = [...new Set(calls.map(({ state }) => state).reverse())];
+  if (status !== "idle" || states.length === 0) return <StoryStatus status={status} />;
+  return <>{states.map((state) => [<CallState key={state} state={state} />, " "])}</>;
+}
+
 function FirstProblem({ problems }: StoryRow) {
   return (
     <span class="clamped">
@@ -121,7 +129,7 @@ function StoryTable({ stories, empty, showsOrganization }: { stories: StoryRow[]
       empty={empty}
       columns={{
         Story: (story) => <StoryName story={story} />,
-        Status: (story) => <StoryStatus status={story.status} />,
+        Status: (story) => <StatusOrOutcome {...story} />,
         Started: (story) => <Time at={story.started_at} />,
         "Last step after": (story) => elapsed(Date.parse(story.updated_at) - Date.parse(story.started_at)),
         ...(stories.some(({ problems }) => problems.length > 0) && { Problem: (story) => <FirstProblem {...story} /> }),

@@ -43,6 +43,18 @@ export async function deliveriesOf(
   return { found, next };
 }
 
+function Sender({ of: delivery, name, eventId }: { of: Delivery; name?: string; eventId?: string }) {
+  return delivery.is_call ? (
+    <Link to="call" with={{ id: delivery.id, tenant_id: delivery.organization_id }}>
+      {name ?? "Call"}
+    </Link>
+  ) : (
+    <Link to="trigger" with={{ id: delivery.trigger_id, event_id: eventId }}>
+      {name ?? delivery.trigger_id.slice(0, 8)}
+    </Link>
+  );
+}
+
 export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) {
   const details = useDetails(rows);
   return (
@@ -58,11 +70,7 @@ export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) 
               {one.id.slice(0, 8)}
             </Link>
           ),
-          Trigger: (one) => (
-            <Link to="trigger" with={{ id: one.trigger_id }}>
-              {details?.names.get(one.trigger_id) ?? one.trigger_id.slice(0, 8)}
-            </Link>
-          ),
+          Sender: (one) => <Sender of={one} name={details?.names.get(one.trigger_id)} />,
           State: (one) => <State is={one.state} />,
           Error: (one) => (hasFault(one) ? <Sentence text={details?.faults.get(one.id) ?? one.last_error} /> : undefined),
           Event: (one) => (
@@ -251,7 +259,9 @@ export const delivery = page({
       </Heading>
       {hasFault(found) && (
         <p class="problem">
-          {found.state === "dead" && `Failed permanently after ${some(found.attempts, "attempt", "attempts")}. `}
+          {found.state === "dead" &&
+            !found.is_call &&
+            `Failed permanently after ${some(found.attempts, "attempt", "attempts")}. `}
           <Sentence text={faultOf(found)} />
         </p>
       )}
@@ -264,11 +274,7 @@ export const delivery = page({
               number {found.sequence_number}
             </Link>
           ),
-          Trigger: (
-            <Link to="trigger" with={{ id: found.trigger_id, event_id: found.event_id }}>
-              {sender?.name ?? found.trigger_id.slice(0, 8)}
-            </Link>
-          ),
+          Sender: <Sender of={found} name={sender?.name} eventId={found.event_id} />,
           Type: found.action_type,
           Delivery: <Id of={found.id} />,
           Organization: <Id of={found.organization_id} />,
@@ -277,7 +283,7 @@ export const delivery = page({
       <div class="actions">
         <StoryLink key={found.state} id={found.id} tenant={found.organization_id} />
       </div>
-      <Redeliver found={found} signal={signal} />
+      {!found.is_call && <Redeliver found={found} signal={signal} />}
       <div class="columns">
         <div>
           <h2>Attempts</h2>
@@ -288,9 +294,7 @@ export const delivery = page({
             ))}
           </ol>
         </div>
-        <div>
-          <Request found={found} config={sender?.config} />
-        </div>
+        <div>{!found.is_call && <Request found={found} config={sender?.config} />}</div>
       </div>
       <CommandLine command={shell`bowline deliveries show ${found.id}`} url={address("deliveries/{id}", { id: found.id })} />
     </>

@@ -5,6 +5,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { get, type Options } from "../../api/client";
 import { unless } from "../../api/error";
+import { inOrganization } from "../../api/stories";
 import type { Schema } from "../../api/types";
 import { pause } from "../../live";
 import { count } from "../../ui/format";
@@ -19,8 +20,16 @@ const READ_MAX = 20;
 /** Pauses between the looks at deliveries that were sent again: 30 seconds in all. */
 const PAUSES_MS = [250, 750, 1_000, 2_000, 2_000, 4_000, 5_000, 5_000, 5_000, 5_000];
 
-/** The name and the present settings of what sends a delivery: a trigger's action, or an endpoint. */
-export async function senderOf({ trigger_id: id, action_id }: Delivery, options: Options) {
+/** The name and the present settings of what sends a delivery: a trigger's action, an endpoint or a named action. */
+export async function senderOf(delivery: Delivery, options: Options) {
+  if (delivery.is_call) {
+    const call = await unless(
+      [403, 404],
+      get("calls/{id}", { id: delivery.id }, inOrganization(delivery.organization_id, options)),
+    );
+    return call && { name: `Call of ${call.data.action}`, config: undefined };
+  }
+  const { trigger_id: id, action_id } = delivery;
   const trigger = (await unless([403, 404], get("triggers/{id}", { id }, options)))?.data;
   if (trigger) return { name: trigger.name, config: trigger.actions.find((one) => one.id === action_id)?.config };
   return (await unless([403, 404], get("endpoints/{id}", { id }, options)))?.data;
@@ -32,7 +41,8 @@ export function hasFault({ state, last_error }: Delivery): boolean {
 }
 
 /** The last error, with the receiver's answer if the delivery has its attempts. */
-export function faultOf({ last_error, log }: Delivery): string {
+export function faultOf({ last_error, log, is_call, may_have_executed }: Delivery): string {
+  if (is_call && may_have_executed) return "The call may have taken effect. Open it to see its outcome.";
   const answer = log?.at(-1)?.response_data?.trim();
   // An error begins with its code for programs, as `HTTP_STATUS: `.
   const error = last_error?.replace(/^[A-Z_]+: /, "") ?? "unknown error";
