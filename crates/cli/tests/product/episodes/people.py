@@ -123,5 +123,5 @@ def episode_imported_people_are_notified(org):
     made = call(org, 1250)
     (message,) = until("a notification", inbox.effects)
     link = f"https://{DOMAIN}/console#/approval?id={made['approval_id']}&organization={org.id}"
-    missing = [part for part in ("jo@x.example", link, "Amount: 1,250", "Requested by: client:") if part not in str(message)]
+    missing = [part for part in ("jo@x.example", link, "Amount: 1,250", "Caller: client:") if part not in str(message)]
     check(not missing, f"{message} lacks {missing}")
