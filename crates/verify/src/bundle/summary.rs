@@ -3,6 +3,7 @@
 //! An event type has a special meaning only in the store that the node reserves for it, so a client's event never reads
 //! like an approval or a contract call.
 
+use bowline_records::call::{CallDetails, PreparedRequest, RequestText, TextPart};
 use bowline_records::{CausedBy, Link, names};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
 use bowline_ves::{Envelope, canonicalize};
@@ -129,12 +130,47 @@ fn call_step(event_type: &str, payload: &Value, via: &str) -> String {
                 canonicalize(&field("/arguments")).ok().and_then(|bytes| String::from_utf8(bytes).ok());
             let arguments = canonical.unwrap_or_else(|| field("/arguments"));
             let cut = if arguments.chars().count() > 1_000 { "…" } else { "" };
-            format!("The {via} called `{action}`, which {needs}, with {arguments:.1000}{cut}")
+            let details = CallDetails::deserialize(&payload["details"]).ok();
+            let name = details.as_ref().and_then(|details| details.caller_name.as_ref());
+            let caller = name.map_or_else(|| via.to_owned(), |name| format!("{via} of `{name}`"));
+            let request = details.map(|details| request_sentences(&details.request)).unwrap_or_default();
+            format!("The {caller} called `{action}`, which {needs}, with {arguments:.1000}{cut}{request}")
         }
         names::ACTION_SUCCEEDED => format!("The call of `{action}` succeeded at {}", field("/destination")),
         names::ACTION_RESOLVED => format!("The call of `{action}` was declared {state} by {reason}"),
         _ => format!("The call of `{action}` ended as {state}: {reason}"),
     }
+}
+
+/// What follows the arguments of a call that has a prepared request.
+fn request_sentences(request: &PreparedRequest) -> String {
+    let PreparedRequest { operation, destination, unsent, .. } = request;
+    let mut sentences = match &request.content {
+        Some(content) => {
+            let target = content.url.as_ref().map_or_else(|| destination.clone(), request_text);
+            let body = content.body.as_ref().map(|body| format!(" with {}", request_text(body)));
+            format!(". Its request is {operation} {target}{}", body.unwrap_or_default())
+        }
+        None => {
+            format!(". Its request is {operation} {destination}; the rest is not recorded, and not proven")
+        }
+    };
+    if !unsent.is_empty() {
+        sentences.push_str(&format!(". These arguments are not sent: {:.1000}", unsent.join(", ")));
+    }
+    sentences
+}
+
+fn request_text(text: &RequestText) -> String {
+    let mut whole = String::new();
+    for part in &text.0 {
+        match part {
+            TextPart::Literal(literal) => whole.push_str(literal),
+            TextPart::Secret { secret } => whole.push_str(&format!("(secret {secret})")),
+        }
+    }
+    let cut = if whole.chars().count() > 1_000 { "…" } else { "" };
+    format!("{whole:.1000}{cut}")
 }
 
 fn text(value: Option<&Value>) -> String {

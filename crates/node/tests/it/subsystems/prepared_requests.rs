@@ -114,6 +114,9 @@ async fn approved_request_is_sent_with_its_secrets(database: Arc<TestDatabase>) 
 
     let bundle = rig.admin.post(&format!("/api/v1/stories/{id}/bundle"), json!({})).await.success();
     assert_eq!(bundle["format"], "bowline-proof-bundle/4");
+    let summary = text(&rig.story(&id).await["steps"][0]["summary"]);
+    let request = format!("Its request is POST {origin}/pay/7?k=(secret key) with");
+    assert!(summary.contains(&request) && summary.contains("not sent: /why"), "{summary}");
     let action = rig.admin.get("/api/v1/actions/pay").await.success();
     assert_eq!(action["data"]["secrets"], json!({ "key": "********" }));
     for shown in [bundle, action, approval] {
