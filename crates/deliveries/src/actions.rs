@@ -147,6 +147,9 @@ impl Actions {
         } else if record.is_named() {
             // Every reader sees the names of circuit breakers, and this path may hold an undeclared secret.
             action.endpoint = opaque_endpoint_of(&action.destination, &action.endpoint);
+            let mut secrets = declared::named_like_secrets(&open.config);
+            secrets.extend(take_out(&mut open.config.clone()).values().map(|secret| secret.to_string()));
+            action.echoed = EchoedSecrets::new(secrets.iter().map(String::as_str));
         }
         Ok(Arc::new(action))
     }

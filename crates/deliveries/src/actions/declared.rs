@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bowline_causation::ActionKind;
+use bowline_types::json_value;
 use serde_json::{Map, Value};
 
 use super::references::{DeclaredSecrets, SECRETS, computes_with_secrets, is_secret_name, parse_references};
@@ -83,6 +84,36 @@ pub(super) fn used_outside_headers(config: &Map<String, Value>) -> BTreeSet<Stri
     names
 }
 
+/// For a definition that declares none, the constants of its body and its program's arguments whose names say that they are secret.
+pub(super) fn named_like_secrets(config: &Map<String, Value>) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut consider = |name: &str, value: &str| {
+        let name = name.to_ascii_lowercase();
+        let is_secret = is_credential_header(&name) || name.ends_with("key") || name.ends_with("pin");
+        if is_secret && !value.contains("{{") {
+            found.push(value.to_owned());
+        }
+    };
+    for setting in ["body", "body_template", "arguments_template", "args"] {
+        let Some(value) = config.get(setting) else { continue };
+        // A template can also be JSON in a string.
+        let parsed = value.as_str().and_then(|text| json_value(text).ok());
+        let mut previous = "";
+        for (path, text) in texts("", parsed.as_ref().unwrap_or(value)) {
+            consider(&path, text);
+            for (name, value) in text.split('&').filter_map(|pair| pair.split_once('=')) {
+                consider(name, value);
+            }
+            // As in `--token VALUE`.
+            if previous.starts_with("--") && !previous.contains('=') {
+                consider(previous, text);
+            }
+            previous = text;
+        }
+    }
+    found
+}
+
 fn validate_values(action_type: &str, secrets: &DeclaredSecrets) -> Result<(), FieldProblem> {
     if secrets.0.len() > SECRETS_MAX {
         return Err(FieldProblem::new(SECRETS, format!("is limited to {SECRETS_MAX} entries")));
@@ -140,5 +171,25 @@ fn texts<'a>(path: &str, value: &'a Value) -> Vec<(String, &'a str)> {
             members.iter().flat_map(|(name, member)| texts(&format!("{path:.200}.{name}"), member)).collect()
         }
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn undeclared_secrets_are_found_by_their_names() {
+        for config in [
+            json!({"body_template": {"currency": "usd", "auth": {"token": "hush"}, "secret": "{{ x }}"}}),
+            json!({"body_template": r#"{"currency": "usd", "apiKey": "hush"}"#}),
+            json!({"body": "currency=usd&client_secret=hush&n={{ n }}"}),
+            json!({"args": ["MODE=fast", "API_TOKEN=hush", "server"]}),
+            json!({"args": ["--root", "/srv", "--password", "hush"]}),
+        ] {
+            assert_eq!(named_like_secrets(config.as_object().unwrap()), ["hush"], "{config}");
+        }
     }
 }
