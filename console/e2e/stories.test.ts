@@ -136,6 +136,7 @@ test("an unknown call is found under Actions, and its delivery leads to it", asy
   await open(page, `actions?tenant_id=${node.stream.tenant_id}&state=unknown`);
   await expectAccessible();
   await link(`refund ${callId.slice(0, 8)}`).click();
+  await heading("Call of refund Outcome unknown");
   await page.getByLabel("Outcome").selectOption("succeeded");
   await page.getByLabel("Reason").fill("The provider has this refund");
   await confirm("Resolve…", "Resolve");

@@ -251,7 +251,7 @@ test("an administrator makes and revokes a key, and makes and verifies a backup"
   await page.getByLabel("Agent", { exact: true }).fill(site.author.agentId);
   await button(page, "Create key").click();
   await told(page, "This is the only time that the key is shown.");
-  await button(page, "Revoke…").click();
+  await button(page, "Revoke…").last().click();
   await button(page, "Revoke").click();
   await page.getByRole("cell", { name: "revoked" }).waitFor();
   await open(page, "backups");

@@ -961,20 +961,6 @@ export interface components {
       reason?: string | null;
       version?: number | null;
     };
-    ApprovalComment: {
-      text: string;
-    };
-    ApprovalCounts: {
-      approvedWorkflows: number;
-      byStatus: {
-        [key: string]: number;
-      };
-      completedWorkflows: number;
-      escalatedWorkflows: number;
-      pendingWorkflows: number;
-      rejectedWorkflows: number;
-      totalWorkflows: number;
-    };
     ApprovalCard: {
       amount?: string | null;
       call?: components["schemas"]["ApprovalCardCall"] | null;
@@ -1001,6 +987,20 @@ export interface components {
       text: string;
     };
     ApprovalCardSpanKind: "text" | "literal" | "notation" | "suspicious" | "secret";
+    ApprovalComment: {
+      text: string;
+    };
+    ApprovalCounts: {
+      approvedWorkflows: number;
+      byStatus: {
+        [key: string]: number;
+      };
+      completedWorkflows: number;
+      escalatedWorkflows: number;
+      pendingWorkflows: number;
+      rejectedWorkflows: number;
+      totalWorkflows: number;
+    };
     ApprovalDecision: {
       comment?: string | null;
       passkey?: components["schemas"]["PasskeyDecision"] | null;

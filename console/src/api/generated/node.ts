@@ -2003,6 +2003,16 @@ export interface paths {
     post: operations["test_action"];
     delete?: never;
   };
+  "/api/v1/triggers/{id}/adopt": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["adopt_trigger"];
+    delete?: never;
+  };
   "/api/v1/triggers/{id}/backtest": {
     parameters: {
       query?: never;
@@ -2531,8 +2541,11 @@ export interface components {
       priority?: number;
     };
     ActionApproval: {
+      expires?: string | null;
+      quorum?: number | null;
+      role?: string | null;
       when?: unknown;
-      workflow: string;
+      workflow?: string | null;
     };
     ActionCall: {
       action: string;
@@ -2540,12 +2553,14 @@ export interface components {
       arguments?: Record<string, unknown> | null;
       attempts: number;
       caller: string;
+      caller_name?: string | null;
       created_at: string;
       error?: Record<string, unknown> | null;
       event_id: string;
       http_status?: number | null;
       id: string;
       result: unknown;
+      result_truncated: boolean;
       state: string;
       story_id: string;
       updated_at: string;
@@ -2555,12 +2570,18 @@ export interface components {
       approval?: components["schemas"]["ActionApproval"];
       await_finality?: boolean;
       callers: string[];
+      clients?: {
+        [key: string]: string;
+      };
       config: Record<string, unknown>;
       description?: string | null;
       idempotency_window_secs?: number;
       idempotent?: boolean;
       input_schema?: Record<string, unknown> | null;
       open_calls_max?: number;
+      secrets?: {
+        [key: string]: string;
+      } | null;
     };
     ActionSettings: {
       inline_contract_calls: boolean;
@@ -2581,6 +2602,10 @@ export interface components {
     };
     ActionTestRequest: {
       event?: Record<string, unknown> | null;
+    };
+    AdoptedTrigger: {
+      id: string;
+      revision: number;
     };
     AffectedEvent: {
       erases_document?: string | null;
@@ -3275,6 +3300,7 @@ export interface components {
     };
     ApiKeyRequest: {
       admin?: boolean;
+      callOnly?: boolean;
       expiresAt?: string | null;
       rateLimit?: number | null;
       readOnly?: boolean;
@@ -3724,6 +3750,7 @@ export interface components {
       changed: boolean;
       data: components["schemas"]["NamedAction"];
       quotas: components["schemas"]["QuotaDemand"][];
+      unadopted: components["schemas"]["UnadoptedTrigger"][];
     };
     CheckpointKeyRotation: {
       finish?: boolean;
@@ -4156,6 +4183,9 @@ export interface components {
     Data_ActionTest: {
       data: components["schemas"]["ActionTest"];
     };
+    Data_AdoptedTrigger: {
+      data: components["schemas"]["AdoptedTrigger"];
+    };
     Data_AnnouncedImport: {
       data: components["schemas"]["AnnouncedImport"];
     };
@@ -4284,6 +4314,7 @@ export interface components {
       event?: unknown;
       event_id: string;
       id: string;
+      is_call?: boolean;
       last_error?: string | null;
       log?: components["schemas"]["Attempt"][] | null;
       may_have_executed?: boolean;
@@ -4756,6 +4787,9 @@ export interface components {
       approval?: components["schemas"]["ActionApproval"] | null;
       await_finality: boolean;
       callers: string[];
+      clients?: {
+        [key: string]: string;
+      };
       config: Record<string, unknown>;
       definition_hash: string;
       description?: string | null;
@@ -4764,6 +4798,9 @@ export interface components {
       input_schema?: Record<string, unknown> | null;
       name: string;
       open_calls_max: number;
+      secrets?: {
+        [key: string]: string;
+      } | null;
     };
     NewActionCall: {
       arguments: Record<string, unknown>;
@@ -5460,6 +5497,11 @@ export interface components {
       subject: string;
       tenant_id: string;
     };
+    StoryCall: {
+      action: string;
+      id: string;
+      state: string;
+    };
     StoryDelivery: {
       action_type: string;
       error?: string | null;
@@ -5492,6 +5534,7 @@ export interface components {
       tenant_id: string;
     };
     StorySummary: {
+      calls: components["schemas"]["StoryCall"][];
       entity_id: string;
       entity_type: string;
       event_type: string;
@@ -5644,6 +5687,12 @@ export interface components {
       agent_id: string;
       told: string;
       trouble: components["schemas"]["AgentTrouble"];
+    };
+    UnadoptedTrigger: {
+      blocked: boolean;
+      id: string;
+      kind: string;
+      name: string;
     };
     UnblockedStreams: {
       unblocked: number;
@@ -10064,6 +10113,29 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Data_ActionTest"];
+        };
+      };
+    };
+  };
+  adopt_trigger: {
+    parameters: {
+      query?: never;
+      header?: {
+        "If-Match"?: string | null;
+      };
+      path: {
+        id: string;
+      };
+    };
+    requestBody?: {
+      content: {
+        "application/json": components["schemas"]["NoMembers"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["Data_AdoptedTrigger"];
         };
       };
     };

@@ -123,12 +123,14 @@ export const action = page({
     <>
       <Heading text={found.name} />
       {found.description && <p>{found.description}</p>}
+      <p>
+        <code>{destinationOf(found)}</code>
+      </p>
       {found.approval && !found.secrets && (
         <p class="notice">Approvers see the arguments but not the request, because this action does not declare its secrets.</p>
       )}
       <Facts
         of={{
-          Destination: destinationOf(found),
           Approval: approvalOf(found),
           "Requests expire after": found.approval?.expires,
           Callers: <Callers of={found} />,

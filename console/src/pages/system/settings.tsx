@@ -13,6 +13,7 @@ import { TenantChoice, tenantsFor, tenantsIfAny } from "../tenant";
 const PAGE = 50;
 const RIGHTS = [
   ["read", "read"],
+  ["call", "call named actions only"],
   ["write", "read and write"],
   ["admin", "tenant admin"],
 ] as const;
@@ -98,6 +99,7 @@ async function make(tenantId: string | undefined, { agent, rights, stores = "", 
       tenantId,
       readOnly: rights === "read",
       admin: rights === "admin",
+      callOnly: rights === "call",
       storeIds: stores.split(/[\s,]+/).filter((one) => one !== ""),
       rateLimit: rate ? Number(rate) : undefined,
       expiresAt: until && momentOf(until).toISOString(),
