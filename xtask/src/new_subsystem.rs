@@ -53,8 +53,8 @@ const REGISTRATIONS: &[(&str, &str)] = &[
     ("xtask/src/tidy/edges.rs", "            CENSUS,\n"),
     (
         "docs/reference/rights.md",
-        "| `GET /api/v1/census` | 401 | 501 | 501 | 403 | 403 | 501 | 403 | 501 |\n\
-         | `POST /api/v1/census/rebuild` | 401 | 403 | 403 | 403 | 403 | 403 | 403 | 501 |\n",
+        "| `GET /api/v1/census` | 401 | 403 | 501 | 501 | 403 | 403 | 501 | 403 | 501 |\n\
+         | `POST /api/v1/census/rebuild` | 401 | 403 | 403 | 403 | 403 | 403 | 403 | 403 | 501 |\n",
     ),
 ];
 

@@ -150,6 +150,15 @@ async fn two_releases_send_each_call_once(site: Arc<TestSite>) {
     let new = site.node("data").config(&settings.to_string()).start().await;
     let mut apis = [old_api, new.api().and("x-organization-id", &tenant)];
 
+    // Until the old node is gone, the new one stores definitions that both can read, and keeps the rollback possible.
+    let mut edited = action.clone();
+    edited["config"]["body_template"] = json!({"order": "{{ order }}"});
+    apis[1].ask("PUT", "/api/v1/actions/pay", edited.to_string()).await.json();
+    let stored = apis[0].get("/api/v1/actions/pay").await.json();
+    assert_eq!(stored["data"]["config"], edited["config"]);
+    edited["secrets"] = json!({});
+    assert_eq!(apis[1].ask("PUT", "/api/v1/actions/pay", edited.to_string()).await.status, 409);
+
     let call = async |api: &Api, key: u64| {
         let request = json!({"arguments": {"order": key}, "idempotency_key": key.to_string()});
         api.post("/api/v1/actions/pay/calls?wait=20", request.to_string()).await.json()["data"].take()

@@ -267,6 +267,12 @@ pub(crate) fn losses(released: &Value, current: &Value, pointer: &str, volatile:
             .collect(),
         // The sentence about a transition has been reworded.
         (Value::String(old), Value::String(_)) if old.starts_with("decided for ") => Vec::new(),
+        // Version 0.4.0 wrongly gave this reason for the delivery of every call.
+        (Value::String(old), Value::String(new))
+            if old == "the action was deleted or replaced" && new.contains("action.requested") =>
+        {
+            Vec::new()
+        }
         _ => vec![format!("{pointer} was {released}, is {current}")],
     }
 }

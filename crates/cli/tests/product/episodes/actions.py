@@ -196,9 +196,8 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
     check(
         org.api("GET", f"{REQUESTS}/{outdated['approval_id']}")["data"]["status"] == "CANCELLED", "the request is open"
     )
-    check(ends(org, call(org, 9), "failed")["error"]["code"] == "TEMPLATE_FAILED", "a missing argument was sent")
-    (story,) = org.api("GET", "stories?status=needs_attention")["data"]
-    check("calls cancel" in story["problems"][0]["fix"], f"the fix cannot work: {story}")
+    status, response = submit(org, 9, {"amount": 9})
+    check(status == 400 and "no field `order`" in str(response), f"a missing argument was accepted: {response}")
     sent(receiver, 0)
 
 
