@@ -4,6 +4,7 @@
 //! headline, and a sentence states the conflict.
 
 use bowline_causation::call::{RequestContent, RequestText, TextPart};
+use bowline_types::json_value;
 use serde_json::Value;
 
 use super::BoundCall;
@@ -87,7 +88,7 @@ fn difference(content: &RequestContent, amount: &str, currency: Option<&str>) ->
     let body = content.body.as_ref().map(without_secrets).unwrap_or_default();
     let mut parameters = form_fields(url.split_once('?').map_or("", |(_, query)| query));
     let mut currencies = Vec::new();
-    match serde_json::from_str::<Value>(&body) {
+    match json_value(&body) {
         Ok(json) => {
             let members = json.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
             let scalars = members.filter(|(_, value)| !value.is_object());
