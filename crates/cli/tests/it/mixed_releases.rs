@@ -157,7 +157,7 @@ async fn two_releases_send_each_call_once(site: Arc<TestSite>) {
     let stored = apis[0].get("/api/v1/actions/pay").await.json();
     assert_eq!(stored["data"]["config"], edited["config"]);
     edited["secrets"] = json!({});
-    assert_eq!(apis[1].ask("PUT", "/api/v1/actions/pay", edited.to_string()).await.status, 409);
+    assert_gated(&apis[1].ask("PUT", "/api/v1/actions/pay", edited.to_string()).await, "prepared_requests");
 
     let call = async |api: &Api, key: u64| {
         let request = json!({"arguments": {"order": key}, "idempotency_key": key.to_string()});

@@ -21,6 +21,12 @@ def call_only_key(org: Organization, agent_id: str) -> tuple[dict[str, str], str
     return {"X-API-Key": made["apiKey"]}, made["keyHashPrefix"]
 
 
+def unadopted(org: Organization, url: str) -> list[str]:
+    """The names of the triggers that reach a destination without an administrator's consent."""
+    definition = {**action("rest", url=url), "callers": [], "approval": BY_ROLE}
+    return [one["name"] for one in org.api("POST", "actions/refund/check", definition)["unadopted"]]
+
+
 def episode_the_approved_request_arrives(org: Organization) -> Iterator[None]:
     receiver = org.receiver()
     person = sign_in(org)
@@ -43,10 +49,17 @@ def episode_a_caller_has_no_way_around(org: Organization) -> Iterator[None]:
     person = sign_in(org)
     agent_id = str(uuid.uuid4())
     stolen, prefix = call_only_key(org, agent_id)
+    _, write_key = writer(org)
+    earlier = org.api("POST", "triggers", trigger("earlier", "x", action("rest", url=receiver.url)), write_key)["data"]
     define(org, receiver, approval=BY_ROLE, callers=["client:support"], clients={"support": agent_id})
     bypass = trigger("bypass", "x", action("rest", url=receiver.url))
-    for headers in (stolen, writer(org)[1]):
+    for headers in (stolen, write_key):
         check(org.request("POST", "triggers", bypass, headers)[0] == 403, "a trigger reaches a guarded receiver")
+    test = f"triggers/{earlier['id']}/actions/{earlier['actions'][0]['id']}/test"
+    check(org.request("POST", test, {}, write_key)[0] == 403, "a test reaches a guarded receiver")
+    check(unadopted(org, receiver.url) == ["earlier"], "the earlier trigger is not reported")
+    org.cli("triggers", "adopt", earlier["id"])
+    check(unadopted(org, receiver.url) == [], "the adopted trigger is still reported")
     forged = call(org, 1, headers=stolen)
     yield
     org.api("DELETE", f"api-keys/{prefix}?tenant_id={org.id}")
