@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::approval::approval_of;
+use crate::approval_rule;
 use crate::lifecycle::{CallRecord, Pending};
 use crate::open_calls::{OpenCalls, Reservation};
 use crate::service::{Service, no_such_action};
@@ -58,6 +59,8 @@ impl Service {
         let action = actions::get(&self.engine, tenant_id, &new.action).await?.ok_or_else(no_such_action)?;
         let requested = Box::pin(self.validate(&action, &new, id)).await?;
         let _reservation = self.reserve(&action, &new.caller, id).await?;
+        // The change that stored the definition may have been interrupted before its event.
+        Box::pin(self.record_definition(&action)).await?;
         let (event_id, caused_by) = (request_id(id), &new.provenance.caused_by);
         if !new.caller.starts_with("client:") {
             Box::pin(self.journal().claim_log((tenant_id, event_id), caused_by))
@@ -132,7 +135,8 @@ impl Service {
         };
         requested.details = self.details(action, &requested).await?;
         if let Some(rule) = action.definition.approval.as_ref().filter(|_| requires_approval) {
-            self.approvals()?.check(&approval_of(new.tenant_id, &requested, rule.workflow()?)).await?;
+            let workflow = approval_rule::workflow(rule)?;
+            self.approvals()?.check(&approval_of(new.tenant_id, &requested, workflow)).await?;
         }
         Ok(requested)
     }
@@ -168,7 +172,7 @@ impl Service {
             .ok_or_else(|| CallError::KeyReused("the arguments of this call were erased".to_owned()))?;
         let (definition, is_current) = (action.definition, requested.definition == action.hash);
         let workflow = match &definition.approval {
-            Some(rule) if requested.requires_approval && is_current => Some(rule.workflow()?),
+            Some(rule) if requested.requires_approval && is_current => Some(approval_rule::workflow(rule)?),
             _ => None,
         };
         let caused_by = CausedBy::of(&event.envelope)

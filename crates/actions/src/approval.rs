@@ -1,7 +1,7 @@
 //! Binds a call to its approval request.
 //!
-//! A call counts as approved only by its signed events: the outcome must descend from its request, follow a person's step, and
-//! have exactly its data. The call's row is never evidence.
+//! A call counts as approved only by its signed events, which are replayed with the verifier's state machine. The call's row is
+//! never evidence.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use bowline_causation::calls::{Approvals, CallApproval, CallError, CallProblem, 
 use bowline_causation::{ActionError, ActionKind, CausedBy, Journal, names};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
-use bowline_workflow::hash_of;
+use bowline_workflow::call::{self, Authority, CallHistory, Violation};
 use serde::Deserialize;
-use serde_json::Value;
 
+use crate::definition::Definition;
 use crate::lifecycle::CallRecord;
 use crate::service::{Service, erased};
 use crate::transitions::Request;
@@ -23,7 +23,6 @@ pub(crate) type Denial = (CallState, CallProblem);
 
 #[derive(Deserialize)]
 struct Announcement {
-    data: Value,
     reason: Option<String>,
 }
 
@@ -92,41 +91,66 @@ impl Service {
         Ok(self.journal().line().store.read(query).await?.events.pop())
     }
 
-    /// The causes of the call's execution, which end with its request or its approval.
+    /// The causes of the call's execution, which end with its request or its approval. Without a definition, only an
+    /// approval permits it.
     pub(crate) async fn approved_path(
         &self,
         call: &CallRecord,
         request: &Request,
+        definition: Option<&Definition>,
     ) -> Result<Result<Vec<StoredEvent>, Denial>, StoreError> {
         let Some(requested) = &request.payload else { return Ok(Err((CallState::Cancelled, erased()))) };
-        if !requested.requires_approval {
-            return self.journal().path_to(call.tenant_id, request.event.clone()).await.map(Ok);
+        let outcome = self.approval_outcome(call).await?;
+        let mut reason = None;
+        if let Some(outcome) = &outcome {
+            if outcome.envelope.payload.is_removed() {
+                return Ok(Err((CallState::Cancelled, erased())));
+            }
+            reason = Journal::payload::<Announcement>(outcome)?.reason;
         }
-        let unapproved =
-            (CallState::Rejected, CallProblem::new("NOT_APPROVED", "no person approved these arguments"));
-        let Some(outcome) = self.approval_outcome(call).await? else { return Ok(Err(unapproved)) };
-        if outcome.envelope.payload.is_removed() {
-            return Ok(Err((CallState::Cancelled, erased())));
-        }
-        let Announcement { data, reason } = Journal::payload(&outcome)?;
+        let last = outcome.unwrap_or_else(|| request.event.clone());
+        let path = self.journal().path_to(call.tenant_id, last).await?;
+        let denial = match replay(&request.event, requested, definition, &path) {
+            Ok(Authority::Denied(denial)) => denial,
+            Ok(Authority::Approved | Authority::Exempt) => return Ok(Ok(path)),
+            Ok(Authority::Unproven) => return Ok(Err((CallState::Cancelled, erased()))),
+            Err(violation) => {
+                tracing::error!(component = "actions", call_id = %call.id, %violation, "A call's events are inconsistent");
+                return Ok(Err((
+                    CallState::Cancelled,
+                    CallProblem::new("NOT_APPROVED", violation.to_string()),
+                )));
+            }
+        };
         let reason = reason.unwrap_or_else(|| "no reason was given".to_owned());
-        match outcome.envelope.event_type.as_str() {
-            "approval.approved" => {}
-            "approval.rejected" => {
-                return Ok(Err((CallState::Rejected, CallProblem::new("REJECTED", reason))));
+        Ok(Err(match denial {
+            call::Denial::Rejected => (CallState::Rejected, CallProblem::new("REJECTED", reason)),
+            call::Denial::Cancelled => (CallState::Cancelled, CallProblem::new("CANCELLED", reason)),
+            call::Denial::Expired => {
+                (CallState::Rejected, CallProblem::new("EXPIRED", "nobody decided in time"))
             }
-            "approval.cancelled" => {
-                return Ok(Err((CallState::Cancelled, CallProblem::new("CANCELLED", reason))));
+            call::Denial::Undecided | call::Denial::NotApproved => {
+                (CallState::Rejected, CallProblem::new("NOT_APPROVED", "no person approved these arguments"))
             }
-            "approval.expired" => {
-                return Ok(Err((CallState::Rejected, CallProblem::new("EXPIRED", "nobody decided in time"))));
-            }
-            _ => return Ok(Err(unapproved)),
-        }
-        let path = self.journal().path_to(call.tenant_id, outcome).await?;
-        let is_approved = hash_of(&data) == hash_of(&requested.approval_data())
-            && path.iter().any(|cause| cause.signing_hash == request.event.signing_hash)
-            && matches!(path.as_slice(), [.., decision, _] if decision.envelope.source_agent_id != names::APPROVALS_SIGNER);
-        Ok(if is_approved { Ok(path) } else { Err(unapproved) })
+        }))
     }
+}
+
+/// Only the events that descend from this very request count as its approval.
+fn replay(
+    request: &StoredEvent,
+    requested: &Requested,
+    definition: Option<&Definition>,
+    path: &[StoredEvent],
+) -> Result<Authority, Violation> {
+    let mut history = CallHistory::begin(&request.envelope, Some(requested))?;
+    if let Some(definition) = definition {
+        history.apply_rule(requested, definition.approval.as_ref(), true)?;
+    }
+    for event in path.iter().skip_while(|cause| cause.signing_hash != request.signing_hash) {
+        if history.is_of_approval(&event.envelope) {
+            history.apply_approval(&event.envelope)?;
+        }
+    }
+    Ok(history.authority())
 }

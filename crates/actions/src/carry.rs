@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bowline_part::CarryOver;
 use bowline_store::StoreError;
 use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_workflow::call::Change;
 use serde_json::json;
 
 use crate::definition::Definition;
@@ -70,6 +71,10 @@ impl Service {
                         component = "actions", tenant_id = %record.tenant_id, action = record.name,
                         "A restore undid a change of this action; it has no callers until it is applied again"
                     );
+                }
+                // The next call records this as a change of its own.
+                if let Some(change) = &mut action.change {
+                    *change = Change { by: "a restore".to_owned(), at: self.now() };
                 }
                 actions::put_as(engine, &action, record).await.map(drop)
             }

@@ -8,12 +8,13 @@ use bowline_causation::ActionKind;
 use bowline_causation::calls::CallError;
 use bowline_types::AgentId;
 use bowline_ves::Hash;
+use bowline_workflow::call::ApprovalRule;
 use bowline_workflow::hash_of;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
-use crate::approval_rule::ApprovalRule;
+use crate::approval_rule;
 
 const BYTES_MAX: usize = 128 << 10;
 
@@ -118,7 +119,7 @@ impl Definition {
         {
             return Err(CallError::invalid(format!("config.{setting}"), "applies only to triggers"));
         }
-        self.approval.as_ref().map_or(Ok(()), ApprovalRule::validate)
+        self.approval.as_ref().map_or(Ok(()), approval_rule::validate)
     }
 
     /// Replaces each client's name in `callers` with its ID, which is what a credential proves.
@@ -140,11 +141,15 @@ impl Definition {
     pub(crate) fn needs_prepared_requests(&self) -> bool {
         self.secrets.is_some()
             || !self.clients.is_empty()
-            || self.approval.as_ref().is_some_and(ApprovalRule::uses_role)
+            || self.approval.as_ref().is_some_and(|rule| rule.role.is_some())
     }
 
-    /// Covers what decides a call's effect, apart from the secrets, which must be masked.
     pub(crate) fn hash(&self) -> Hash {
+        hash_of(&self.terms())
+    }
+
+    /// What decides a call's effect, apart from the secrets, which must be masked.
+    pub(crate) fn terms(&self) -> Value {
         let mut covered = json!({
             "action_type": self.action_type, "config": self.config, "input_schema": self.input_schema, "approval": self.approval,
             "idempotent": self.idempotent, "idempotency_window_secs": self.idempotency_window_secs, "await_finality": self.await_finality,
@@ -152,7 +157,7 @@ impl Definition {
         if self.secrets.is_some() {
             covered["declares_secrets"] = true.into();
         }
-        hash_of(&covered)
+        covered
     }
 
     pub(crate) fn permits(&self, caller: &str) -> bool {

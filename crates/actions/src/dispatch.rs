@@ -178,7 +178,8 @@ impl Service {
         let action = action
             .filter(|action| action.hash == requested.definition)
             .ok_or_else(|| cancelled(outdated()))?;
-        let path = self.approved_path(call, &request).await?.map_err(Obstacle::Denied)?;
+        let path =
+            self.approved_path(call, &request, Some(&action.definition)).await?.map_err(Obstacle::Denied)?;
         let permit = if has_begun {
             Permit::exempt(Exemption::Completion)
         } else {

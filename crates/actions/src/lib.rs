@@ -14,6 +14,7 @@ mod approval;
 mod approval_rule;
 mod carry;
 mod definition;
+mod definition_events;
 mod dispatch;
 mod evidence;
 #[doc(hidden)]

@@ -239,6 +239,8 @@ impl CallRecord {
 
 #[cfg(test)]
 mod tests {
+    use bowline_ves::{Draft, SecretKey, sign_envelope};
+    use bowline_workflow::call::{CallHistory, Coverage, Outcome as SignedOutcome};
     use serde_json::json;
 
     use super::*;
@@ -252,6 +254,8 @@ mod tests {
         is_cancelled: bool,
         /// The responses that workers have yet to report. One that never is stands for a crash.
         responses: Vec<(u32, AttemptEnd)>,
+        /// What a verifier would conclude from the outcome events so far.
+        history: CallHistory,
     }
 
     impl World {
@@ -264,6 +268,7 @@ mod tests {
                 is_transient,
                 attempts_max: 3,
             };
+            let had_succeeded = self.call.state == CallState::Succeeded;
             match step {
                 0..4 if self.call.is_queued() => {
                     self.call.dispatch(claim, false, now);
@@ -292,8 +297,14 @@ mod tests {
                 }
                 6 if !self.call.is_queued() => self.is_cancelled &= self.call.retry(now).is_err(),
                 7 => self.secs += 10,
+                8 if self.call.state == CallState::Unknown && self.responses.is_empty() => {
+                    let state =
+                        if self.effect_at.is_some() { CallState::Succeeded } else { CallState::Failed };
+                    self.call.resolve(state, String::new(), now).unwrap();
+                }
                 _ => {}
             }
+            self.replay_outcome(had_succeeded);
             match self.call.state {
                 CallState::Failed | CallState::Cancelled => assert_eq!(self.effect_at, None),
                 CallState::Succeeded => assert!(self.effect_at.is_some()),
@@ -302,8 +313,30 @@ mod tests {
             self
         }
 
+        /// Every event that the node appends must be one that the verifier accepts.
+        fn replay_outcome(&mut self, had_succeeded: bool) {
+            let is_resolution =
+                |outcome: &Outcome| outcome.error.as_ref().is_some_and(|problem| problem.code == RESOLVED);
+            let outcome = match (self.call.pending.take(), self.call.state) {
+                (Some(Pending::Outcome(outcome)), CallState::Succeeded) if is_resolution(&outcome) => {
+                    SignedOutcome::DeclaredSucceeded
+                }
+                (Some(Pending::Outcome(outcome)), CallState::Failed) if is_resolution(&outcome) => {
+                    SignedOutcome::DeclaredFailed
+                }
+                (Some(_), CallState::Failed) => SignedOutcome::Failed,
+                (Some(_), CallState::Cancelled) => SignedOutcome::Cancelled,
+                (Some(_), CallState::Unknown) => SignedOutcome::Unknown,
+                (None, CallState::Succeeded) if !had_succeeded => SignedOutcome::Succeeded,
+                (None, _) => return,
+                (Some(_), state) => panic!("an event is pending in the state {state:?}"),
+            };
+            let result = self.history.advance(outcome, Coverage::Complete);
+            assert_eq!(result, Ok(()), "{outcome:?} after {:?}", self.history);
+        }
+
         fn explore(self, depth: u32) {
-            (0..8).filter(|_| depth > 0).for_each(|step| self.clone().step(step, depth).explore(depth - 1));
+            (0..9).filter(|_| depth > 0).for_each(|step| self.clone().step(step, depth).explore(depth - 1));
         }
     }
 
@@ -317,7 +350,27 @@ mod tests {
                 "revision": 1, "state": "waiting", "attempts": 0, "is_requeued": false,
             });
             let call = serde_json::from_str(&call.to_string()).unwrap();
-            World { call, secs: 0, effect_at: None, is_cancelled: false, responses: Vec::new() }.explore(6);
+            let history = new_history();
+            World { call, secs: 0, effect_at: None, is_cancelled: false, responses: Vec::new(), history }
+                .explore(6);
         }
+    }
+
+    /// The transitions between outcomes do not depend on the request.
+    fn new_history() -> CallHistory {
+        let draft = Draft {
+            stream: bowline_causation::Journal::stream(TenantId::NIL),
+            event_id: EventId::new(Uuid::nil()),
+            source_agent_id: bowline_causation::names::JOURNAL_SIGNER,
+            agent_key_id: 1,
+            entity_type: "call".to_owned(),
+            entity_id: "call".to_owned(),
+            event_type: "action.requested".to_owned(),
+            created_at: Timestamp::from_micros(0).to_string(),
+            payload: "{}".to_owned().into(),
+            command_id: None,
+            base_version: None,
+        };
+        CallHistory::begin(&sign_envelope(draft, &SecretKey::from_seed([1; 32])).unwrap(), None).unwrap()
     }
 }

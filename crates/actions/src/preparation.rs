@@ -31,7 +31,7 @@ impl Service {
             }
             Err(PreparationError::Unavailable(problem)) => return Err(CallError::Interrupted(problem)),
         };
-        if !action.records_requests {
+        if action.change.is_none() {
             return Ok(None);
         }
         let bytes_max = if call.requires_approval { APPROVED_BYTES_MAX } else { BYTES_MAX };

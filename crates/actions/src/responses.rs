@@ -43,7 +43,7 @@ pub struct NamedAction {
     pub clients: BTreeMap<String, String>,
     /// Which calls need approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::approval_rule::ApprovalRule>)]
+    #[schema(value_type = Option<bowline_workflow::call::ApprovalRule>)]
     pub approval: Option<Value>,
     /// Whether the receiver deduplicates by the call's ID.
     pub idempotent: bool,

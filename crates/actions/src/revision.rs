@@ -9,10 +9,11 @@ use bowline_schemas::InputSchema;
 use bowline_store::StoreError;
 use bowline_store::features::{self, Feature};
 use bowline_types::TenantId;
-use bowline_workflow::hash_of;
+use bowline_workflow::call::{ActionDefinition, Change};
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::approval_rule;
 use crate::definition::Definition;
 use crate::service::Service;
 use crate::tables::actions::{self, StoredAction, action_id};
@@ -59,33 +60,36 @@ impl Service {
         if definition.approval.is_some() && self.approvals().is_err() {
             return Err(approvals_disabled());
         }
+        let change = if is_changed { None } else { stored.as_ref().and_then(|stored| stored.change.clone()) };
         let (hash, version_id) = match stored {
             Some(stored) if stored.definition.hash() != definition.hash() => {
                 (definition.hash(), Uuid::new_v4())
             }
             Some(stored) if sealed.change == ConfigChange::Request => {
-                (hash_of(&[stored.hash]), Uuid::new_v4())
+                (ActionDefinition::revised(stored.hash), Uuid::new_v4())
             }
             Some(stored) => (stored.hash, stored.version_id),
             None => (definition.hash(), Uuid::new_v4()),
         };
-        let action = StoredAction {
-            tenant_id,
-            name,
-            version_id,
-            hash,
-            definition,
-            records_requests: false,
-            sealed: sealed.sealed,
-        };
+        let action =
+            StoredAction { tenant_id, name, version_id, hash, definition, change, sealed: sealed.sealed };
         Ok(Revision { action, is_changed })
     }
 
     /// The form in which a revision is stored. While a node of version 0.4.0 remains, that is the form of its release.
-    pub(crate) async fn to_store(&self, action: &StoredAction) -> Result<StoredAction, StoreError> {
+    pub(crate) async fn to_store(
+        &self,
+        action: &StoredAction,
+        by: String,
+    ) -> Result<StoredAction, StoreError> {
         features::require(&self.engine, Feature::NAMED_ACTIONS).await?;
         match features::require(&self.engine, Feature::PREPARED_REQUESTS).await {
-            Ok(()) => Ok(StoredAction { records_requests: true, ..concealed(action.clone()) }),
+            Ok(()) => {
+                let mut stored = concealed(action.clone());
+                // Storing an unchanged definition again is no change, and gets no second event.
+                stored.change.get_or_insert_with(|| Change { by, at: self.now() });
+                Ok(stored)
+            }
             Err(StoreError::UpgradeIncomplete(_)) if !action.definition.needs_prepared_requests() => {
                 Ok(action.clone())
             }
@@ -103,7 +107,7 @@ impl Service {
 
     async fn check_reviewers(&self, tenant_id: TenantId, definition: &Definition) -> Result<(), CallError> {
         let Some(rule) = &definition.approval else { return Ok(()) };
-        let CallWorkflow::Review(review) = rule.workflow()? else { return Ok(()) };
+        let CallWorkflow::Review(review) = approval_rule::workflow(rule)? else { return Ok(()) };
         self.approvals().map_err(|_| approvals_disabled())?.check_review(tenant_id, &review).await
     }
 }

@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::admission::Admission;
+use crate::definition_events::RecordedDefinitions;
 use crate::lifecycle::{CallRecord, Outcome, Pending};
 use crate::responses::ActionSettings;
 use crate::send_log::SendLog;
@@ -45,6 +46,7 @@ pub(crate) struct Service {
     pub(crate) engine: Engine,
     pub(crate) rules: NamedActionRules,
     pub(crate) admission: Admission,
+    pub(crate) recorded_definitions: RecordedDefinitions,
     pub(crate) groups: WriteGroups,
     pub(crate) send_log: SendLog,
     /// The calls that this process ends.
@@ -61,6 +63,7 @@ impl Service {
             engine,
             rules,
             admission: Admission::default(),
+            recorded_definitions: RecordedDefinitions::default(),
             groups: WriteGroups::default(),
             send_log,
             ended: broadcast::Sender::new(256),
@@ -282,7 +285,7 @@ impl Calls for Service {
             found => found?.map(|(call, _)| call),
         };
         let Some(call) = call.filter(|call| call.state == CallState::AwaitingApproval) else { return Ok(()) };
-        let denial = self.approved_path(&call, &self.request(&call).await?).await?.err();
+        let denial = self.approved_path(&call, &self.request(&call).await?, None).await?.err();
         let decide = |call: &mut CallRecord| {
             match denial.clone() {
                 _ if call.state != CallState::AwaitingApproval => {}

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "anchor")]
 pub(crate) mod anchor;
+mod audit;
 pub(crate) mod bundle;
 pub(crate) mod export;
 mod files;
@@ -43,6 +44,8 @@ pub(crate) enum Command {
     #[cfg(feature = "approvals")]
     /// Check who decided an approval, and by which rules
     Approval(crate::approvals::verify::Options),
+    /// Check a file from `bowline audit`, and list its calls, rules and approvers
+    Audit(audit::Options),
     /// Check a file from `bowline prove`, and print its story
     Bundle(bundle::Options),
     /// Check several files together, and detect forks and superseded events
@@ -66,6 +69,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Anchor(options) => block_on(anchor::run(context, options)),
         #[cfg(feature = "approvals")]
         Command::Approval(options) => crate::approvals::verify::run(context, options),
+        Command::Audit(options) => audit::run(context, options),
         Command::Bundle(options) => bundle::run(context, options),
         Command::Files(options) => files::run(context, options),
         Command::Proof(options) => proof::run(context, options),

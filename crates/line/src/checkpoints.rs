@@ -11,6 +11,8 @@ use bowline_types::{BatchId, Code};
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::ErasureProof;
+
 /// The signatures that a caller needs on a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,6 +51,15 @@ pub trait CheckpointLog: std::fmt::Debug + Send + Sync {
     async fn inclusion(&self, commitment: BatchId, size: u64) -> Result<Inclusion, StoreError>;
 }
 
+/// A checkpoint with the proofs that a file needs under it, as JSON.
+#[derive(Debug)]
+pub struct ProvenCheckpoint {
+    /// The member `checkpoint`.
+    pub checkpoint: Box<RawValue>,
+    /// The member `erasure_proofs`.
+    pub erasure_proofs: Vec<Box<RawValue>>,
+}
+
 /// The node's log, if it has one; clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Checkpoints(Arc<OnceLock<std::sync::Weak<dyn CheckpointLog>>>);
@@ -82,11 +93,29 @@ impl Checkpoints {
         commitments: &[BatchId],
         kind: CheckpointKind,
     ) -> Result<Box<RawValue>, CheckpointError> {
+        Ok(self.prove_with_erasures(commitments, &[], kind).await?.checkpoint)
+    }
+
+    /// Like [`Self::prove`], with a checkpoint that also includes these erasure events.
+    pub async fn prove_with_erasures(
+        &self,
+        commitments: &[BatchId],
+        erasures: &[ErasureProof],
+        kind: CheckpointKind,
+    ) -> Result<ProvenCheckpoint, CheckpointError> {
         let log = self.log()?;
-        let mut evidence = log.covering(commitments, kind).await?;
+        let mut covered = commitments.to_vec();
+        covered.extend(erasures.iter().map(ErasureProof::batch_id));
+        let mut evidence = log.covering(&covered, kind).await?;
+        let size = evidence.note.head().size;
         for commitment in commitments {
-            evidence.inclusions.push(log.inclusion(*commitment, evidence.note.head().size).await?);
+            evidence.inclusions.push(log.inclusion(*commitment, size).await?);
         }
-        Ok(to_raw_value(&evidence).map_err(|error| StoreError::Internal(error.to_string()))?)
+        let mut erasure_proofs = Vec::new();
+        for erasure in erasures {
+            erasure_proofs.push(erasure.to_json(log.as_ref(), size).await?);
+        }
+        let checkpoint = to_raw_value(&evidence).map_err(|error| StoreError::Internal(error.to_string()))?;
+        Ok(ProvenCheckpoint { checkpoint, erasure_proofs })
     }
 }

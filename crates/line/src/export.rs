@@ -20,7 +20,7 @@ use bowline_ves::{
 };
 
 use crate::export_chain::ChainReader;
-use crate::{CheckpointLog, ErasureRecords, Handle};
+use crate::{CheckpointLog, ErasureProof, ErasureRecords, Handle, LaterErasures};
 
 /// The limits of one piece, which equal those of the HTTP server's long responses.
 const PIECE_ITEMS: usize = 500;
@@ -45,6 +45,19 @@ pub struct Export {
     known_keys: HashSet<(AgentId, u32)>,
     /// The log and the size of the file's checkpoint, if it has one.
     checkpoint: Option<(Arc<dyn CheckpointLog>, u64)>,
+    /// The erasure events whose proofs follow the last event; `None` if no more do.
+    later_erasures: Option<LaterErasures>,
+}
+
+/// The checkpoint of an export.
+#[derive(Debug)]
+pub struct ExportCheckpoint {
+    /// The log.
+    pub log: Arc<dyn CheckpointLog>,
+    /// It MUST include the commitments of the range, and of the events up to `last_erasure`.
+    pub evidence: Evidence,
+    /// The number of the last erasure event to prove, if one comes after the range.
+    pub last_erasure: Option<u64>,
 }
 
 impl fmt::Debug for Export {
@@ -88,13 +101,13 @@ impl Export {
         Self::begin_with(line, stream, range, head, None).await
     }
 
-    /// The same with a checkpoint of that log, which must include the commitments of all events in the range.
+    /// The same with a checkpoint.
     pub async fn begin_with(
         line: Handle,
         stream: StreamId,
         range: RangeInclusive<u64>,
         head: u64,
-        checkpoint: Option<(Arc<dyn CheckpointLog>, Evidence)>,
+        checkpoint: Option<ExportCheckpoint>,
     ) -> Result<Self, StoreError> {
         let (signer, engine, sink) = (line.current_signer(), line.store.engine(), Sink::default());
         let (next, end) = (*range.start(), *range.end());
@@ -116,17 +129,17 @@ impl Export {
             && (next <= archive::stream(&engine, stream).await?.through
                 || erasures::any(&engine, stream, next..=end).await?);
         let is_hybrid = key_bundles::has_signatures(&engine, stream).await?;
+        let last_erasure = checkpoint.as_ref().and_then(|checkpoint| checkpoint.last_erasure);
+        let later_erasures = last_erasure.map(|last| LaterErasures::new(stream, range.clone(), last));
         let chain = ChainReader::open(Arc::clone(&line.store), stream, range).await?;
         let mut erasure_keys = Vec::new();
         let writer = if may_have_erasures || !successions.is_empty() || checkpoint.is_some() {
             erasure_keys.extend(header.sequencer_keys.iter().map(|key| key.public_key));
-            match &checkpoint {
-                Some((_, evidence)) => ExportWriter::new_v4(
-                    sink.clone(),
-                    &header,
-                    &successions,
-                    &serde_json::json!(evidence).to_string(),
-                ),
+            match checkpoint.as_ref().map(|checkpoint| serde_json::json!(checkpoint.evidence).to_string()) {
+                Some(json) if later_erasures.is_some() => {
+                    ExportWriter::new_v5(sink.clone(), &header, &successions, &json)
+                }
+                Some(json) => ExportWriter::new_v4(sink.clone(), &header, &successions, &json),
                 None => ExportWriter::new_v3(sink.clone(), &header, &successions),
             }
         } else if is_hybrid {
@@ -135,7 +148,7 @@ impl Export {
             ExportWriter::new(sink.clone(), &header)
         };
         let (writer, known_keys) = (Some(writer.map_err(Broken::from)?), HashSet::new());
-        let checkpoint = checkpoint.map(|(log, evidence)| (log, evidence.note.head().size));
+        let checkpoint = checkpoint.map(|checkpoint| (checkpoint.log, checkpoint.evidence.note.head().size));
         Ok(Self {
             line,
             signer,
@@ -149,6 +162,7 @@ impl Export {
             chain,
             known_keys,
             checkpoint,
+            later_erasures,
         })
     }
 
@@ -157,8 +171,10 @@ impl Export {
         let Some(mut writer) = self.writer.take() else { return Ok(None) };
         if self.next <= self.end {
             Box::pin(self.write_events(&mut writer)).await?;
+        } else {
+            Box::pin(self.write_erasure_proofs(&mut writer)).await?;
         }
-        if self.next > self.end {
+        if self.next > self.end && self.later_erasures.is_none() {
             writer.finish_signed(self.head, &self.signer.key).map_err(Broken::from)?;
         } else {
             self.writer = Some(writer);
@@ -197,6 +213,23 @@ impl Export {
                         &serde_json::json!(log.inclusion(commitment.batch_id, *size).await?).to_string(),
                     )?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the proofs of the next page that has any, so that no piece is empty.
+    async fn write_erasure_proofs(&mut self, writer: &mut ExportWriter<Sink>) -> Result<(), Broken> {
+        let (Some(mut erasures), Some((log, size))) = (self.later_erasures.take(), &self.checkpoint) else {
+            return Ok(());
+        };
+        while let Some(events) = erasures.next_page(&self.line).await? {
+            for proof in ErasureProof::of_all(&self.line, self.stream, &events).await? {
+                writer.erasure_proof(proof.to_json(log.as_ref(), *size).await?.get())?;
+            }
+            if !events.is_empty() {
+                self.later_erasures = Some(erasures);
+                break;
             }
         }
         Ok(())

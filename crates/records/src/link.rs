@@ -89,7 +89,11 @@ struct OfTransaction {
 impl EventRef {
     /// The reference to an event.
     pub fn of(event: &impl AsRef<Envelope>) -> Self {
-        let envelope = event.as_ref();
+        Self::of_envelope(event.as_ref())
+    }
+
+    /// The reference to the event of an envelope.
+    pub fn of_envelope(envelope: &Envelope) -> Self {
         let StreamId { tenant_id, store_id } = envelope.stream;
         Self { tenant_id, store_id, event_id: envelope.event_id, hash: event_signing_hash(envelope) }
     }
@@ -188,9 +192,15 @@ impl Link {
 
 /// Whether an event only serves the journal itself. Triggers ignore these.
 pub fn is_bookkeeping(envelope: &Envelope) -> bool {
-    envelope.stream.store_id == names::JOURNAL_STORE
-        && [names::POINTER, names::CONTRACT_SIGNED, names::RESTORED, Link::JOIN_EVENT]
-            .contains(&envelope.event_type.as_str())
+    let types = [
+        names::POINTER,
+        names::CONTRACT_SIGNED,
+        names::RESTORED,
+        names::ACTION_DEFINED,
+        names::ACTION_DELETED,
+        Link::JOIN_EVENT,
+    ];
+    envelope.stream.store_id == names::JOURNAL_STORE && types.contains(&envelope.event_type.as_str())
 }
 
 fn seen(envelope: &Envelope) -> Option<Seen> {

@@ -39,6 +39,10 @@ pub const ACTION_REQUESTED: &str = "action.requested";
 pub const ACTION_SUCCEEDED: &str = "action.succeeded";
 /// An administrator decided whether a call took effect.
 pub const ACTION_RESOLVED: &str = "action.resolved";
+/// An administrator created or changed a named action.
+pub const ACTION_DEFINED: &str = "bowline.action_defined";
+/// An administrator deleted a named action.
+pub const ACTION_DELETED: &str = "bowline.action_deleted";
 /// No further action of a story may start.
 pub const STORY_CANCELLED: &str = "story.cancelled";
 /// The step of an approval that adds a document.
@@ -56,6 +60,8 @@ pub const CONTRACT_EVENT: &str = "ContractEvent";
 pub const APPROVAL: &str = "approval";
 /// The entity type of the event that announces an approval's end.
 pub const APPROVAL_OUTCOME: &str = "approval_outcome";
+/// The entity type of [`ACTION_DEFINED`] and [`ACTION_DELETED`].
+pub const ACTION_DEFINITION: &str = "action_definition";
 /// The entity type of audited messages.
 pub const CONVERSATION: &str = "conversation";
 /// The entity type under which the journal lists an event's effects.

@@ -8,7 +8,9 @@
 extern crate bowline_route_macros as utoipa;
 
 mod append_event;
+mod audit;
 mod control;
+mod definitions;
 mod letters;
 mod list;
 mod part;

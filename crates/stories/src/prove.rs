@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bowline_causation::call::Requested;
 use bowline_causation::{Link, names, restores};
 use bowline_http::ApiError;
 use bowline_line::{
-    CheckpointKind, CommitError, CommitRange, ErasureRecords, Handle, ProofAnswer, ProveError,
+    CheckpointKind, CommitError, CommitRange, ErasureProof, ErasureRecords, Handle, ProofAnswer, ProveError,
 };
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
@@ -20,10 +19,20 @@ use bowline_verify::bundle::{
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::definitions;
 use crate::story::{PAYLOAD_BYTES_MAX, STEPS_MAX, Story};
 
 /// Commitments that one request makes for an event, which may be far behind the last one.
 const COMMITS_MAX: usize = 16;
+
+/// What a bundle has besides its steps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// The definitions and restores that concern them.
+    Story,
+    /// Nothing, because the audit file around it has both.
+    Excerpt,
+}
 
 /// Returns the bundle as JSON.
 pub(crate) async fn prove(
@@ -42,11 +51,26 @@ pub(crate) async fn prove(
             format!("has a story of more than {STEPS_MAX} steps or {mib} MiB; prove a later step"),
         ));
     }
+    let text = assemble(line, story, Extent::Story, may_commit, checkpoint).await?;
+    bowline_runtime::compute(move || bowline_verify::bundle::verify(&text, &[]).map(|_| text))
+        .await
+        .map_err(internal)?
+        .map_err(internal)
+}
+
+/// The bundle of any steps, which is not verified.
+pub(crate) async fn assemble(
+    line: &Handle,
+    story: Story,
+    extent: Extent,
+    may_commit: bool,
+    checkpoint: Option<CheckpointKind>,
+) -> Result<String, ApiError> {
     let signer = line.current_signer();
     let keys = line.store.sequencer_keys().await?.into_iter();
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
-    let (stored, causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
+    let (mut stored, mut causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
     // An older verifier would reject a join or an erased approval, and would not compare a call with its approval.
     let needs_format_3 = stored.iter().any(|StoredEvent { envelope, .. }| {
         let is_join_or_call = envelope.stream.store_id == names::JOURNAL_STORE
@@ -56,7 +80,14 @@ pub(crate) async fn prove(
             envelope.stream.store_id == names::APPROVALS_STORE && envelope.payload.is_removed();
         is_join_or_call || is_erased_step || bowline_verify::approval::needs_format_3(envelope)
     });
-    let needs_format_4 = stored.iter().any(has_prepared_request);
+    let step_count = stored.len();
+    let mut definitions = Vec::new();
+    let mut restores = Vec::new();
+    if extent == Extent::Story {
+        definitions = definitions::of_calls(line, &stored).await?;
+        restores = restores::concerning(line.store.as_ref(), &stored).await?;
+    }
+    let needs_format_4 = !definitions.is_empty();
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,
         subject: story.subject,
@@ -64,10 +95,15 @@ pub(crate) async fn prove(
         key_version: signer.key_version,
         sequencer_keys: keys.collect::<Result<_, _>>().map_err(internal)?,
         steps: Vec::new(),
+        definitions: Vec::new(),
         commitments: Vec::new(),
         anchors: Vec::new(),
-        restores: restores::concerning(line.store.as_ref(), &stored).await?,
+        restores,
     };
+    // A definition is proven like a step, and is moved to its own list afterwards.
+    stored.extend(definitions);
+    causes.resize(stored.len(), None);
+    let mut erasure_proofs = Vec::new();
     let (mut events, mut batches, mut format) = (Vec::new(), BTreeSet::new(), FORMAT);
     for (mut event, cause) in
         Handle::with_receipts_by(Arc::clone(&signer), stored).await?.into_iter().zip(causes)
@@ -105,32 +141,46 @@ pub(crate) async fn prove(
         }
         let erasures =
             ErasureRecords::for_verifiers(line.store.as_ref(), std::slice::from_ref(&event)).await?;
-        if erasures.get(&event).is_some() {
+        if let Some(record) = erasures.get(&event) {
             format = ERASURE_FORMAT;
+            if let Some(kind) = checkpoint {
+                erasure_proofs.extend(Box::pin(erasure_proof(line, record, may_commit, kind)).await?);
+            }
         }
         let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
     }
+    manifest.definitions = manifest.steps.split_off(step_count);
+    let definitions = events.split_off(step_count);
     let checkpoint = match checkpoint {
-        Some(kind) => Some(line.checkpoints.prove(&Vec::from_iter(batches), kind).await),
+        Some(kind) => {
+            Some(line.checkpoints.prove_with_erasures(&Vec::from_iter(batches), &erasure_proofs, kind).await)
+        }
         None => None,
     };
     let checkpoint = checkpoint.transpose().map_err(|error| ApiError::told(error.into_response()))?;
+    let (checkpoint, erasure_proofs) = match checkpoint {
+        Some(proven) => (Some(proven.checkpoint), proven.erasure_proofs),
+        None => (None, Vec::new()),
+    };
     if needs_format_3 || !manifest.restores.is_empty() || checkpoint.is_some() {
         format = RESTORE_FORMAT;
     }
-    if needs_format_4 {
+    if needs_format_4 || !erasure_proofs.is_empty() {
         format = PREPARED_FORMAT;
     }
     let manifest = to_raw_value(&manifest).map_err(internal)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal)?);
-    let text =
-        serde_json::to_string(&Bundle { format: format.to_owned(), manifest, signature, events, checkpoint })
-            .map_err(internal)?;
-    bowline_runtime::compute(move || bowline_verify::bundle::verify(&text, &[]).map(|_| text))
-        .await
-        .map_err(internal)?
-        .map_err(internal)
+    let bundle = Bundle {
+        format: format.to_owned(),
+        manifest,
+        signature,
+        events,
+        definitions,
+        checkpoint,
+        erasure_proofs,
+    };
+    serde_json::to_string(&bundle).map_err(internal)
 }
 
 async fn signer_key(line: &Handle, envelope: &Envelope) -> Result<AgentPublicKey, ApiError> {
@@ -142,6 +192,26 @@ async fn signer_key(line: &Handle, envelope: &Envelope) -> Result<AgentPublicKey
         internal(format!("the key that signed event {} is not registered", envelope.event_id))
     })?;
     AgentPublicKey::from_bytes(&key.public_key).map_err(internal)
+}
+
+/// The proof of an erasure's own event. Without one, the bundle fails every witness policy.
+async fn erasure_proof(
+    line: &Handle,
+    record: &str,
+    may_commit: bool,
+    kind: CheckpointKind,
+) -> Result<Option<ErasureProof>, ApiError> {
+    let Envelope { stream, event_id, .. } = Envelope::parse(record).map_err(internal)?;
+    // After a restore, only an archive file may still have the erasure.
+    let Some(event) = line.store.event(stream, event_id).await? else { return Ok(None) };
+    if !may_commit && kind == CheckpointKind::Signed {
+        let covering = line.store.commitment_covering(stream, event.receipt.sequence_number).await?;
+        if covering.is_none() {
+            return Ok(None);
+        }
+    }
+    let answer = inclusion_proof(line, &event, may_commit).await?;
+    Ok(Some(ErasureProof::new(&event, answer)))
 }
 
 async fn inclusion_proof(
@@ -170,14 +240,6 @@ async fn inclusion_proof(
         }
     }
     Err(ApiError::new(Code::ServiceUnavailable, "the stream is being committed; try again"))
-}
-
-fn has_prepared_request(event: &StoredEvent) -> bool {
-    event.envelope.stream.store_id == names::JOURNAL_STORE
-        && event.envelope.event_type == names::ACTION_REQUESTED
-        && !event.envelope.payload.is_removed()
-        && bowline_causation::Journal::payload(event)
-            .is_ok_and(|request: Requested| request.details.is_some())
 }
 
 fn imported(event: &StoredEvent) -> ApiError {

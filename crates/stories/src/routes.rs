@@ -122,6 +122,7 @@ pub(crate) fn routes() -> Routes<Automation> {
         .with(routes!(control::retry))
         .with(routes!(bundle))
         .with(routes!(restores::list))
+        .with(routes!(crate::audit::create))
 }
 
 /// Retrieve the causes and effects of an event, call, delivery, approval, message or transaction.

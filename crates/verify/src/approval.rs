@@ -8,6 +8,7 @@
 pub(crate) mod passkeys;
 pub(crate) mod replay;
 mod report;
+pub(crate) mod signer;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use bowline_ves::{
     AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, NewerFormat, Receipt, canonicalize,
     check_hashes, check_signature, event_signing_hash,
 };
+use bowline_workflow::key_owners::KeyOwners;
 use bowline_workflow::{Instance, Method, Record, Roles};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,7 @@ use uuid::Uuid;
 use crate::bundle::ProvenEvent;
 use crate::report::Position;
 use crate::restore::{self, Restore};
+use crate::times::TimeCheck;
 use crate::{Error, Policy};
 
 /// A version follows. All versions have one layout; a higher one marks a history that older verifiers would misread.
@@ -144,7 +147,9 @@ pub struct ProvenAction {
     /// The key that signed.
     #[schema(value_type = String)]
     pub key: AgentPublicKey,
-    /// Who holds that key: for example `Alice`, or `the node for Alice`.
+    /// Who holds that key: for example `the node for Alice`, or `a key that the node attributes to Alice`.
+    pub key_holder: String,
+    /// Who signed the action: `a passkey of Alice` or `the wallet of Alice` if one did, and otherwise `key_holder`.
     pub signed_by: String,
     /// The public key of the actor's wallet, if the wallet also signed.
     pub wallet: Option<String>,
@@ -168,6 +173,14 @@ pub struct Proven {
     restores: Vec<Restore>,
     checkpoint: Option<Box<bowline_tlog::Evidence>>,
     passkeys: passkeys::PasskeyEvidence,
+    key_owners: KeyOwners,
+    /// One for each step.
+    signers: Vec<signer::Signer>,
+    /// The numbers of the events that present a sequencer key as a person's own.
+    mislabelled: Vec<u64>,
+    /// Of an approval proof's commitments. A bundle keeps its own roots and times.
+    roots: Vec<Hash>,
+    times: TimeCheck,
     /// The organization.
     pub tenant_id: TenantId,
     /// The keys that signed the receipts.
@@ -282,7 +295,10 @@ fn verify_supported(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
         let after = check_event(event, &proof, &commitments, trusted, history.take());
         history = Some(after.map_err(|problem| Flaw::Event { place: index + 1, problem })?);
     }
-    let proven = history.ok_or_else(|| Flaw::Unreadable("it has no events".to_owned()))?;
+    let mut proven = history.ok_or_else(|| Flaw::Unreadable("it has no events".to_owned()))?;
+    let sequencer_keys: Vec<_> =
+        proof.sequencer_keys.values().chain(&trusted.sequencer_keys).copied().collect();
+    proven.attribute_signatures(&sequencer_keys);
     let restores = restore::verify_all(&proof.restores, &trusted.sequencer_keys).map_err(Flaw::Restore)?;
     let checkpoint = crate::witnessed::verify_member(proof.checkpoint.as_deref(), commitments.values());
     let checkpoint = checkpoint.map_err(Flaw::Commitment)?.map(Box::new);
@@ -350,8 +366,12 @@ fn check_event(
     if of_file.is_some_and(|of_file| of_file != key) {
         return Err("the sequencer key in the file differs from the key that signed".to_owned());
     }
-    event.verify_inclusion(&envelope, receipt.sequence_number, commitments.get(&event.batch_id))?;
+    let commitment = commitments.get(&event.batch_id).ok_or("its commitment is missing")?;
+    event.verify_inclusion(&envelope, receipt.sequence_number, Some(commitment))?;
     let mut proven = replay::apply(before, proof.approval_id, (&envelope, &receipt), record)?;
+    proven.times.event(&envelope, &receipt);
+    proven.times.commitment(commitment);
+    proven.roots.push(commitment.merkle_root);
     if !proven.sequencer_keys.contains(key) {
         proven.sequencer_keys.push(*key);
     }

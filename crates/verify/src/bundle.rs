@@ -1,7 +1,7 @@
 //! Verifies a proof bundle without a node or a network.
 //!
 //! It checks the manifest, and for each step the signature, receipt, inclusion proof and link to its cause. Approvals are
-//! replayed under their workflows' rules, and transaction receipts are checked against their blocks.
+//! replayed under their workflows' rules and calls under their definitions, and transaction receipts are checked against their blocks.
 #![doc(hidden)]
 
 mod content;
@@ -25,10 +25,14 @@ pub use self::format::{
     RESTORE_FORMAT, manifest_hash,
 };
 pub use self::summary::Narrator;
-use crate::Error;
+pub(crate) use self::summary::request_line;
 use crate::approval::Proven;
+use crate::call::{Call, CallReport, Definitions, SequencedEvent};
+use crate::erasures::ErasureCheck;
 use crate::report::{Position, position_of};
 use crate::restore::{self, Restore};
+use crate::times::TimeCheck;
+use crate::{Error, Policy, Report};
 
 /// What a valid bundle does not prove.
 pub const UNPROVEN: &str = "who owns the keys, that nothing else happened, that a trigger or agent decided correctly, \
@@ -45,6 +49,11 @@ pub struct VerifiedBundle {
     pub steps: Vec<VerifiedStep>,
     /// The approvals, each after its last step in the bundle.
     pub approvals: Vec<Proven>,
+    /// The definitions of the actions that the steps call, in the order of the manifest.
+    pub definitions: Vec<VerifiedStep>,
+    pub(crate) calls: Vec<Call>,
+    times: TimeCheck,
+    erasures: ErasureCheck,
     commitments: Vec<Commitment>,
     restores: Vec<Restore>,
     checkpoint: Option<bowline_tlog::Evidence>,
@@ -54,6 +63,9 @@ pub struct VerifiedBundle {
 #[derive(Debug, Clone)]
 pub struct VerifiedStep {
     position: Position,
+    /// The version of the sequencer key that signed its receipt.
+    key_version: u32,
+    erasure_event: Option<Envelope>,
     /// The event.
     pub envelope: Envelope,
     /// When it was sequenced.
@@ -99,6 +111,11 @@ impl From<BundleError> for Error {
     }
 }
 
+struct VerifiedErasure {
+    erasure: Erasure,
+    event: Envelope,
+}
+
 #[derive(Deserialize)]
 struct Marker {
     format: String,
@@ -110,6 +127,35 @@ struct Sequenced {
     sequence_number: u64,
     sequenced_at: Timestamp,
     erasure: Option<Box<RawValue>>,
+}
+
+/// What a bundle must contain.
+#[derive(Clone, Copy)]
+enum Scope<'d> {
+    /// A story from its first cause on, with the definitions of its calls.
+    Story,
+    /// A part of an audit file, which has the definitions and omits what led to a call.
+    Excerpt(&'d Definitions),
+}
+
+impl VerifiedBundle {
+    /// Applies the witness policy to its checkpoint, times and erasures. Call it after the report's `details` are set.
+    pub(crate) fn check_inclusion(&self, report: &mut Report, policy: &Policy) -> Result<(), Error> {
+        report.add_checkpoint(self.checkpoint.as_ref(), policy)?;
+        report.add_times(&self.times, policy)?;
+        report.add_erasures(&self.erasures, policy)
+    }
+
+    /// What it proves about each call.
+    pub fn calls(&self) -> Vec<CallReport> {
+        self.calls.iter().cloned().map(Call::finish).collect()
+    }
+}
+
+impl VerifiedStep {
+    pub(crate) fn event(&self) -> SequencedEvent<'_> {
+        SequencedEvent { envelope: &self.envelope, number: self.position.number, at: self.at }
+    }
 }
 
 impl Manifest {
@@ -127,44 +173,127 @@ impl Manifest {
 /// # Errors
 /// The first problem found.
 pub fn verify(text: &str, trusted: &[AgentPublicKey]) -> Result<VerifiedBundle, BundleError> {
+    verify_in(Scope::Story, text, trusted)
+}
+
+/// Verifies a bundle within an audit file that has these definitions so far.
+pub(crate) fn verify_excerpt(
+    text: &str,
+    trusted: &[AgentPublicKey],
+    definitions: &Definitions,
+) -> Result<VerifiedBundle, BundleError> {
+    verify_in(Scope::Excerpt(definitions), text, trusted)
+}
+
+fn verify_in(
+    scope: Scope<'_>,
+    text: &str,
+    trusted: &[AgentPublicKey],
+) -> Result<VerifiedBundle, BundleError> {
     let bundle = parse(text)?;
     let (manifest, sequencer_key) = verify_manifest(&bundle, trusted).map_err(BundleError::Manifest)?;
     let commitments: Result<Vec<_>, _> =
         manifest.commitments.iter().map(|text| parse_commitment(text)).collect();
     let commitments = commitments.map_err(BundleError::Manifest)?;
-    let (mut events, mut steps, mut narrator) = (bundle.events.into_iter(), Vec::new(), Narrator::default());
-    let mut content = ContentCheck::default();
-    for (position, listed) in manifest.steps.iter().enumerate() {
-        let invalid = |problem: String| manifest.step_error(position, problem);
-        let proven = events.next().ok_or_else(|| invalid("it was removed".to_owned()))?;
-        let (envelope, receipt, erasure) = verify_event(&proven, listed, &manifest).map_err(invalid)?;
+    let sequencer_keys: Vec<_> = manifest.sequencer_keys.values().chain(trusted).copied().collect();
+    let mut narrator = Narrator::with_sequencer_keys(sequencer_keys.clone());
+    let mut times = TimeCheck::default();
+    let mut verify_step = |proven: &ProvenEvent, listed: &ManifestStep| {
+        let (envelope, receipt, erasure) = verify_event(proven, listed, &manifest)?;
         let commitment = commitments.iter().find(|commitment| commitment.batch_id == proven.batch_id);
-        proven.verify_inclusion(&envelope, receipt.sequence_number, commitment).map_err(invalid)?;
-        verify_link(&envelope, listed.cause, &steps).map_err(invalid)?;
-        content.check(position, listed, &envelope, &receipt).map_err(invalid)?;
-        steps.push(VerifiedStep {
+        let commitment = commitment.ok_or("its commitment is missing")?;
+        proven.verify_inclusion(&envelope, receipt.sequence_number, Some(commitment))?;
+        times.event(&envelope, &receipt);
+        times.commitment(commitment);
+        let (erasure, erasure_event) = erasure.map(|verified| (verified.erasure, verified.event)).unzip();
+        let step = VerifiedStep {
+            key_version: receipt.key_version,
+            erasure_event,
             position: position_of(&receipt),
             summary: narrator.summarize(&envelope),
             envelope,
             at: receipt.sequenced_at,
             erasure,
-        });
+        };
+        Ok::<_, String>((step, receipt))
+    };
+
+    let mut rules = Definitions::default();
+    let mut definitions = Vec::new();
+    let invalid = |problem: String| BundleError::Manifest(format!("a definition is invalid: {problem}"));
+    if bundle.definitions.len() != manifest.definitions.len() {
+        return Err(invalid("it was added or removed".to_owned()));
+    }
+    for (proven, listed) in bundle.definitions.iter().zip(&manifest.definitions) {
+        let (definition, _) = verify_step(proven, listed).map_err(invalid)?;
+        let change = rules.add(definition.event()).map_err(invalid)?;
+        require(change.is_some(), "it is another kind of event").map_err(invalid)?;
+        definitions.push(definition);
+    }
+
+    let mut events = bundle.events.iter();
+    let mut steps = Vec::new();
+    let mut content = ContentCheck::default();
+    for (position, listed) in manifest.steps.iter().enumerate() {
+        let invalid = |problem: String| manifest.step_error(position, problem);
+        let proven = events.next().ok_or_else(|| invalid("it was removed".to_owned()))?;
+        let (step, receipt) = verify_step(proven, listed).map_err(invalid)?;
+        let starts_excerpt = matches!(scope, Scope::Excerpt(_)) && position == 0 && listed.cause.is_none();
+        if !starts_excerpt {
+            verify_link(&step.envelope, listed.cause, &steps).map_err(invalid)?;
+        }
+        content.check(position, listed, &step.envelope, &receipt).map_err(invalid)?;
+        rules.add(step.event()).map_err(invalid)?;
+        steps.push(step);
     }
     if events.next().is_some() {
         return Err(manifest.step_error(steps.len(), "it was added".to_owned()));
     }
+    let mut approvals = content.into_approvals();
+    for approval in &mut approvals {
+        approval.attribute_signatures(&sequencer_keys);
+    }
+    let rules = match scope {
+        Scope::Story => &rules,
+        Scope::Excerpt(definitions) => definitions,
+    };
+    let calls = content::calls::replay(&manifest, &steps, rules, &approvals)?;
     let keys: Vec<_> = manifest.sequencer_keys.values().copied().collect();
     let restores = restore::verify_all(&manifest.restores, &keys).map_err(BundleError::Manifest)?;
     let checkpoint = crate::witnessed::verify_member(bundle.checkpoint.as_deref(), commitments.iter());
+    let checkpoint = checkpoint.map_err(BundleError::Manifest)?;
+    let erasures =
+        verify_erasures(steps.iter().chain(&definitions), &bundle.erasure_proofs, checkpoint.as_ref());
     Ok(VerifiedBundle {
-        checkpoint: checkpoint.map_err(BundleError::Manifest)?,
+        erasures: erasures.map_err(BundleError::Manifest)?,
+        times,
+        checkpoint,
         manifest,
         sequencer_key,
         steps,
-        approvals: content.into_approvals(),
+        approvals,
+        definitions,
+        calls,
         commitments,
         restores,
     })
+}
+
+fn verify_erasures<'s>(
+    steps: impl Iterator<Item = &'s VerifiedStep>,
+    proofs: &[Box<RawValue>],
+    checkpoint: Option<&bowline_tlog::Evidence>,
+) -> Result<ErasureCheck, String> {
+    let mut erasures = ErasureCheck::default();
+    for step in steps {
+        if let Some(erasure) = &step.erasure_event {
+            erasures.erased(step.position.number, erasure);
+        }
+    }
+    for proof in proofs {
+        erasures.prove(proof.get(), checkpoint)?;
+    }
+    Ok(erasures)
 }
 
 fn parse(text: &str) -> Result<Bundle, BundleError> {
@@ -213,7 +342,7 @@ fn verify_event(
     proven: &ProvenEvent,
     listed: &ManifestStep,
     manifest: &Manifest,
-) -> Result<(Envelope, Receipt, Option<Erasure>), String> {
+) -> Result<(Envelope, Receipt, Option<VerifiedErasure>), String> {
     let text = proven.event.get();
     let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
     require(envelope.event_id == listed.event_id, "it was removed or moved; another event is in its place")?;
@@ -227,10 +356,15 @@ fn verify_event(
         "it belongs to another organization",
     )?;
     let sequenced: Sequenced = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let erasure = sequenced.erasure.as_ref().map(|record| {
-        erasure::verify(record.get(), &envelope, sequenced.sequence_number, manifest.sequencer_keys.values())
-    });
-    let erasure = erasure.transpose().map_err(|error| error.to_string())?;
+    let mut erasure = None;
+    if let Some(record) = &sequenced.erasure {
+        let keys = manifest.sequencer_keys.values();
+        let verified = erasure::verify(record.get(), &envelope, sequenced.sequence_number, keys);
+        erasure = Some(VerifiedErasure {
+            erasure: verified.map_err(|error| error.to_string())?,
+            event: Envelope::parse(record.get()).map_err(|error| error.to_string())?,
+        });
+    }
     require(is_public || erasure.is_some() || !envelope.payload.is_removed(), "its payload was removed")?;
     if let Some(name) = Envelope::unproven_members(text).into_iter().find(|name| match name.as_str() {
         "receipt" => false,

@@ -6,6 +6,7 @@ use bowline_types::{StoreId, StreamId, TenantId};
 use bowline_ves::{Commitment, Hash};
 use serde::{Deserialize, Serialize};
 
+use crate::pins::Match;
 use crate::{Error, Policy, Report};
 
 /// A stream's state root after one of its commitments.
@@ -24,7 +25,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    fn stream(&self) -> StreamId {
+    pub(crate) fn stream(&self) -> StreamId {
         StreamId::new(self.tenant_id, self.store_id)
     }
 
@@ -53,6 +54,7 @@ pub(crate) fn compare(chain: &[Commitment], policy: &Policy, report: &mut Report
                 "These commitments do not reach event {end}, where your last check of this stream ended."
             ));
         } else if chain.iter().any(|commitment| known.matches(commitment)) {
+            report.pin_matches.add(Match::Checkpoint(*root));
             report.found(
                 "The stream continues the history that you checked last",
                 format!("state root {root} at event {end}"),

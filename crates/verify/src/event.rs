@@ -9,7 +9,7 @@ use bowline_types::Timestamp;
 use bowline_ves::erasure::{self, Erasure};
 use bowline_ves::{
     AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, NewerFormat, Receipt, ReceiptError,
-    canonicalize, check_signature, check_stored_hashes, event_signing_hash,
+    canonicalize, check_stored_hashes, event_signing_hash,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -32,6 +32,7 @@ pub struct EventFile {
     /// Members that neither the agent's signature nor the sequencer's covers.
     pub unproven: Vec<String>,
     pub erasure: Option<Erasure>,
+    erasure_event: Option<Envelope>,
     ambiguity: Option<String>,
 }
 
@@ -65,6 +66,8 @@ impl EventFile {
         let receipt = receipt.map(|text| parse_receipt(text.get())).transpose()?;
         let invalid = |problem: String| Error::invalid(format!("the event {}: {problem}", envelope.event_id));
         let mut unproven = Envelope::unproven_members(text);
+        // If it cannot be parsed, verifying it fails below.
+        let erasure_event = erasure.and_then(|record| Envelope::parse(record.get()).ok());
         let (erasure, ambiguity) = match erasure {
             Some(_) if receipt_keys(policy).is_empty() => {
                 return Err(Error::incomplete(
@@ -98,6 +101,7 @@ impl EventFile {
             receipt,
             unproven,
             erasure,
+            erasure_event,
             ambiguity,
         })
     }
@@ -122,7 +126,11 @@ impl EventFile {
     }
 
     fn report_content(&self, policy: &Policy, report: &mut Report) -> Result<(), Error> {
-        let Envelope { source_agent_id: agent_id, agent_key_id: key_id, payload, .. } = &self.envelope;
+        let Envelope { source_agent_id: agent_id, payload, .. } = &self.envelope;
+        if let Some(erasure_event) = &self.erasure_event {
+            report.pin_matches.check_signature(erasure_event, policy)?;
+            report.unlogged_erasures();
+        }
         match &self.erasure {
             Some(erasure) => {
                 report.found("The sequencer signed the payload's erasure", describe_erasure(erasure))
@@ -133,12 +141,10 @@ impl EventFile {
         if let Some(ambiguity) = &self.ambiguity {
             report.warn(format!("The payload is ambiguous: {ambiguity}. {AMBIGUITY}"));
         }
-        match policy.agent_keys.iter().find(|key| (key.agent_id, key.key_id) == (*agent_id, *key_id)) {
+        match report.pin_matches.check_signature(&self.envelope, policy)? {
             Some(key) => {
-                check_signature(&self.envelope, &self.signing_hash, &key.public_key)
-                    .map_err(Error::invalid)?;
                 report.found("The agent signed the event", "");
-                report.held_by(key.public_key, format!("agent {agent_id}"));
+                report.held_by(key, format!("agent {agent_id}"));
             }
             None => report.not_proven(
                 "Verifying the agent's signature requires its public key, which exports include.",

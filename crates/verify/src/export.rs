@@ -3,20 +3,26 @@
 //! The rules are those of [`ExportVerifier`]. Of the file's lists, only a bounded part is kept unless the policy asks for all.
 #![doc(hidden)]
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use bowline_ves::erasure::Erasure;
+use bowline_types::AgentId;
+use bowline_ves::erasure::{self, Erasure};
 use bowline_ves::{
-    AMBIGUOUS_PAYLOAD, Commitment, ERASED_PAYLOAD, ExportError, ExportItem, ExportReport, ExportVerifier,
-    ExportedKey, Receipt, SequencerKeyRecord, TrustedKeys,
+    AMBIGUOUS_PAYLOAD, AgentPublicKey, Commitment, ERASED_PAYLOAD, Envelope, ExportError, ExportItem,
+    ExportReport, ExportVerifier, ExportedKey, KeySuccession, Receipt, SequencerKeyRecord, TrustedKeys,
+    follow_successions,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
+use crate::erasures::ErasureCheck;
 use crate::event::{AMBIGUITY, describe_erasure};
 use crate::lines::Lines;
+use crate::pins::{Match, PinMatches};
 use crate::report::{Position, UNSIGNED_ROOTS, position_of};
+use crate::times::TimeCheck;
 use crate::witnessed::ExportCheckpoint;
 use crate::{Error, ErrorCode, Policy, Report, checkpoint};
 
@@ -54,8 +60,21 @@ pub fn verify(
 pub(crate) const COMPARED_EVENTS_MAX: usize = 20_000;
 
 #[derive(Deserialize)]
-struct EventLine {
-    receipt: Box<RawValue>,
+struct HeaderLine {
+    key_successions: Option<Vec<KeySuccession>>,
+}
+
+#[derive(Deserialize)]
+struct EventLine<'a> {
+    #[serde(borrow)]
+    event: &'a RawValue,
+    receipt: &'a RawValue,
+}
+
+#[derive(Deserialize)]
+struct ErasureLine<'a> {
+    #[serde(borrow)]
+    erasure: Option<&'a RawValue>,
 }
 
 pub(crate) struct ExportLines {
@@ -69,6 +88,19 @@ pub(crate) struct ExportLines {
     /// The last events, newest first. If a restore removed any event of the file, it removed the newest.
     positions: VecDeque<Position>,
     checkpoint: ExportCheckpoint,
+    successions: Vec<KeySuccession>,
+    /// The sequencers and key versions that signed receipts.
+    receipt_keys: BTreeSet<(Uuid, u32)>,
+    /// The pinned keys among the file's, by author and key ID.
+    author_keys: HashMap<(AgentId, u32), AgentPublicKey>,
+    pin_matches: PinMatches,
+    /// The erasure that the next event must match.
+    erasure: Option<Envelope>,
+    /// Times and erasures are tracked only in a file with a checkpoint.
+    times: TimeCheck,
+    erasures: ErasureCheck,
+    /// The highest number that an erasure proof has.
+    last_erasure: u64,
 }
 
 impl ExportLines {
@@ -81,6 +113,7 @@ impl ExportLines {
                 .map(|key| ((key.agent_id, key.key_id), key.public_key))
                 .collect(),
         };
+        let author_keys = pinned.agent_keys.clone();
         let verifier = ExportVerifier::new(pinned, !policy.no_successions);
         Self {
             verifier,
@@ -90,45 +123,137 @@ impl ExportLines {
             last: None,
             positions: VecDeque::new(),
             checkpoint: ExportCheckpoint::default(),
+            successions: Vec::new(),
+            receipt_keys: BTreeSet::new(),
+            author_keys,
+            pin_matches: PinMatches::default(),
+            erasure: None,
+            times: TimeCheck::default(),
+            erasures: ErasureCheck::default(),
+            last_erasure: 0,
         }
     }
 
     pub(crate) fn push(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
-        let (lists, has_room) = (&mut self.lists, |count: usize| policy.list_all || count < LISTED_MAX);
         self.line_count += 1;
-        let at_line = |error: Error| Error { line: error.line.or(Some(self.line_count)), ..error };
-        match self.verifier.push_line(line).map_err(|error| at_line(error.into()))? {
-            Some(ExportItem::SequencerKeys(keys)) => lists.sequencer_keys = keys,
-            Some(ExportItem::AgentKey(key)) if has_room(lists.agent_keys.len()) => {
-                lists.agent_keys.push(*key)
+        self.verify_line(line, policy)
+            .map_err(|error| Error { line: error.line.or(Some(self.line_count)), ..error })
+    }
+
+    fn verify_line(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
+        let has_room = |count: usize| policy.list_all || count < LISTED_MAX;
+        match self.verifier.push_line(line)? {
+            Some(ExportItem::SequencerKeys(keys)) => {
+                let header: HeaderLine = serde_json::from_slice(line).map_err(Error::unreadable)?;
+                self.successions = header.key_successions.unwrap_or_default();
+                self.lists.sequencer_keys = keys;
             }
-            Some(ExportItem::Event(_, erasure)) => {
-                lists.erasures.extend(erasure.filter(|_| has_room(lists.erasures.len())));
-                let EventLine { receipt } = serde_json::from_slice(line).map_err(Error::unreadable)?;
-                self.positions.truncate(COMPARED_EVENTS_MAX - 1);
-                self.positions
-                    .push_front(position_of(&Receipt::parse(receipt.get()).map_err(Error::invalid)?));
-            }
-            Some(ExportItem::Checkpoint(json)) => self.checkpoint.checkpoint(&json).map_err(at_line)?,
-            Some(ExportItem::Inclusion(json)) => self.checkpoint.inclusion(&json).map_err(at_line)?,
-            Some(ExportItem::Commitment(commitment)) => {
-                self.checkpoint.commitment(&commitment).map_err(at_line)?;
-                let is_mentioned = policy.roots.contains(&commitment.merkle_root)
-                    || policy.checkpoints.iter().any(|known| known.matches(&commitment));
-                let is_wanted = is_mentioned || commitment.corrects.is_some() || self.commitments.is_empty();
-                if policy.list_all || (is_wanted && self.commitments.len() < LISTED_MAX + policy.roots.len())
-                {
-                    self.commitments.push(*commitment);
-                } else if commitment.corrects.is_none() {
-                    self.last = Some(*commitment);
+            Some(ExportItem::AgentKey(key)) => {
+                if policy.agent_keys.iter().any(|pin| pin.agent_id == key.agent_id) {
+                    self.author_keys.insert((key.agent_id, key.agent_key_id), key.public_key);
+                }
+                if has_room(self.lists.agent_keys.len()) {
+                    self.lists.agent_keys.push(*key);
                 }
             }
-            _ => {}
+            Some(ExportItem::Event(_, erasure)) => {
+                if has_room(self.lists.erasures.len()) {
+                    self.lists.erasures.extend(erasure);
+                }
+                self.add_event(line, policy)?;
+            }
+            Some(ExportItem::Checkpoint(json)) => {
+                // The events before it would have escaped the checks of times and erasures.
+                if !self.positions.is_empty() {
+                    return Err(Error::invalid("an export's checkpoint comes before its events"));
+                }
+                self.checkpoint.checkpoint(&json)?;
+            }
+            Some(ExportItem::Inclusion(json)) => self.checkpoint.inclusion(&json)?,
+            Some(ExportItem::ErasureProof(json)) => {
+                let number =
+                    self.erasures.prove(&json, self.checkpoint.evidence()).map_err(Error::invalid)?;
+                self.last_erasure = self.last_erasure.max(number);
+            }
+            Some(ExportItem::Commitment(commitment)) => self.add_commitment(*commitment, policy)?,
+            Some(_) => {}
+            // An erasure, the end line, or a truncated line. The next event is what verifies an erasure.
+            None => {
+                let record =
+                    serde_json::from_slice::<ErasureLine<'_>>(line).ok().and_then(|line| line.erasure);
+                self.erasure = record.and_then(|record| Envelope::parse(record.get()).ok());
+            }
         }
         Ok(())
     }
 
+    /// Takes the line of a verified event.
+    fn add_event(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
+        let EventLine { event, receipt } = serde_json::from_slice(line).map_err(Error::unreadable)?;
+        let receipt = Receipt::parse(receipt.get()).map_err(Error::invalid)?;
+        self.positions.truncate(COMPARED_EVENTS_MAX - 1);
+        self.positions.push_front(position_of(&receipt));
+        self.receipt_keys.insert((receipt.sequencer_id, receipt.key_version));
+        let erasure = self.erasure.take();
+        let has_checkpoint = self.checkpoint.evidence().is_some();
+        if !has_checkpoint && policy.agent_keys.is_empty() {
+            return Ok(());
+        }
+        let envelope = Envelope::parse_stored(event.get()).map_err(Error::invalid)?;
+        if let Some(key) = self.author_keys.get(&(envelope.source_agent_id, envelope.agent_key_id)) {
+            self.pin_matches.check_author(envelope.source_agent_id, key, policy)?;
+        }
+        if let Some(erasure) = &erasure {
+            self.pin_matches.check_signature(erasure, policy)?;
+        }
+        if has_checkpoint {
+            self.times.event(&envelope, &receipt);
+            if let Some(erasure) = &erasure {
+                self.erasures.erased(receipt.sequence_number, erasure);
+            }
+            if erasure::is_erasure(&envelope) {
+                self.erasures.included(&envelope);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_commitment(&mut self, commitment: Commitment, policy: &Policy) -> Result<(), Error> {
+        self.checkpoint.commitment(&commitment)?;
+        // A correction may come between the events of the next commitment, which it does not cover.
+        if commitment.corrects.is_none() {
+            self.times.commitment(&commitment);
+        }
+        let is_mentioned = policy.roots.contains(&commitment.merkle_root)
+            || policy.checkpoints.iter().any(|known| known.matches(&commitment));
+        let is_wanted = is_mentioned || commitment.corrects.is_some() || self.commitments.is_empty();
+        if policy.list_all || (is_wanted && self.commitments.len() < LISTED_MAX + policy.roots.len()) {
+            self.commitments.push(commitment);
+        } else if commitment.corrects.is_none() {
+            self.last = Some(commitment);
+        }
+        Ok(())
+    }
+
+    /// Notes which pinned sequencer keys signed receipts, themselves or through a successor.
+    fn match_sequencer_keys(&mut self, policy: &Policy) {
+        let records = self.lists.sequencer_keys.iter();
+        let signers: Vec<AgentPublicKey> = records
+            .filter(|record| self.receipt_keys.contains(&(record.sequencer_id, record.key_version)))
+            .map(|record| record.public_key)
+            .collect();
+        for pin in &policy.sequencer_keys {
+            let successors = || follow_successions(&[*pin], &self.successions).unwrap_or_default();
+            if signers.contains(pin) {
+                self.pin_matches.add(Match::SequencerKey(pin.to_bytes()));
+            } else if !policy.no_successions && successors().iter().any(|key| signers.contains(key)) {
+                self.pin_matches.add(Match::Predecessor(pin.to_bytes()));
+            }
+        }
+    }
+
     pub(crate) fn finish(mut self, policy: &Policy) -> Result<(VerifiedExport, Report), Error> {
+        self.match_sequencer_keys(policy);
         self.commitments.extend(self.last);
         let summary = ExportReport { commitments: self.commitments, ..self.verifier.finish()? };
         let mut export = VerifiedExport { summary, lists: self.lists };
@@ -141,6 +266,12 @@ impl ExportLines {
             ..
         } = export.summary;
         let checkpoint = self.checkpoint.finish(event_count - committed_event_count)?;
+        if self.last_erasure > export.summary.head_sequence {
+            return Err(Error::invalid(format!(
+                "the file states that the stream ends with event {}, but proves event {}",
+                export.summary.head_sequence, self.last_erasure
+            )));
+        }
         let unsigned = [
             ("commitment.merkle_root", commitment_count + correction_count),
             ("agent_key.public_key", agent_keys_from_file),
@@ -151,7 +282,17 @@ impl ExportLines {
             .unproven
             .extend(unsigned.into_iter().filter(|(_, count)| *count > 0 && checkpoint.is_none()));
         let mut report = export.report(policy)?;
+        report.pin_matches.merge(self.pin_matches);
         report.add_checkpoint(checkpoint.as_ref(), policy)?;
+        report.add_times(&self.times, policy)?;
+        report.add_erasures(&self.erasures, policy)?;
+        if checkpoint.is_some() {
+            // The sequencer signed the head, but the checkpoint covers only the commitments.
+            report.details["checkpoint"]["sequence_end"] = json!(export.summary.sequence_end);
+            report.details["unproven"]["end.head_sequence"] = json!(1);
+        } else if export.erased_count() > 0 {
+            report.unlogged_erasures();
+        }
         let mut report = report.enforce(policy)?;
         report.positions.extend(self.positions);
         Ok((export, report))
@@ -167,9 +308,23 @@ impl VerifiedExport {
         let ExportReport { stream, sequence_start, sequence_end, unproven, .. } = &self.summary;
         let mut report = Report::new(policy.is_pinned(), Some(stream.tenant_id));
         report.found(
-            "The file is complete, and all sequence numbers, payload hashes, signatures and receipts are valid",
+            "The range has no gap, and all sequence numbers, payload hashes, signatures and receipts are valid",
             format!("events {sequence_start} to {sequence_end} of store {}", stream.store_id),
         );
+        report.not_proven(format!(
+            "Only the node states that the stream ended with event {}. Events after {sequence_end} may exist; compare with a monitor of the stream.",
+            self.summary.head_sequence
+        ));
+        // The file alone cannot contradict its head, and without witnesses an older export is no cause for doubt.
+        let known_ends = policy.checkpoints.iter().filter(|known| known.stream() == *stream);
+        if let Some(known_end) = known_ends.map(|known| known.sequence_end).max()
+            && known_end > self.summary.head_sequence
+            && policy.witness_policy.is_some()
+        {
+            report.warn(format!(
+                "The stream is known to reach event {known_end}, so the export is outdated or its head is false."
+            ));
+        }
         if self.summary.event_count == 0 {
             report.inconclusive("The export has no events, so nothing in it is signed.");
         }
@@ -180,7 +335,7 @@ impl VerifiedExport {
                 format!("{} in total; {}", self.erased_count(), first.join("; ")),
             );
         }
-        self.lists.sequencer_keys.iter().for_each(|key| report.sequencer(&key.public_key, policy));
+        self.lists.sequencer_keys.iter().for_each(|key| report.listed_sequencer(&key.public_key, policy));
         for key in self.lists.agent_keys.iter().take(LISTED_MAX) {
             report.held_by(key.public_key, format!("agent {}", key.agent_id));
         }
@@ -225,6 +380,7 @@ impl VerifiedExport {
             return Err(Error::invalid("the file contains no trusted root"));
         }
         for one in valid.iter().filter(|one| policy.roots.contains(&one.merkle_root)) {
+            report.pin_matches.add_root(one.merkle_root, policy);
             report.found(
                 format!("Events {} to {} match a trusted root", one.sequence_start, one.sequence_end),
                 one.merkle_root.to_string(),

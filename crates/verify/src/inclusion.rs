@@ -58,6 +58,7 @@ impl ProofFile {
 
     pub(crate) fn report_path(&self, text: &str, policy: &Policy, report: &mut Report) -> Result<(), Error> {
         let root = self.root(policy)?;
+        report.pin_matches.add_root(root, policy);
         report.findings.push(Finding {
             text: text.to_owned(),
             detail: format!("leaf {}, {} hashes up to {root}", self.leaf_index, self.proof_path.len()),

@@ -10,25 +10,31 @@
 extern crate bowline_route_macros as utoipa;
 
 pub mod approval;
+pub mod audit;
 mod block_receipt;
 pub mod bundle;
+pub mod call;
 mod checkpoint;
+mod erasures;
 mod error;
 pub mod event;
 pub mod export;
 pub mod inclusion;
 mod lines;
+mod pins;
 mod policy;
 mod report;
 mod restore;
 mod selection;
 pub mod state;
+mod times;
 mod verifier;
 mod witnessed;
 
 pub use bowline_tlog::WitnessPolicy;
 pub use checkpoint::Checkpoint;
 pub use error::{Error, ErrorCode};
-pub use policy::{AgentKey, Kind, Policy};
+pub use pins::{Pin, PinKind};
+pub use policy::{AgentKey, Kind, PasskeyOwner, Policy};
 pub use report::{Finding, KeyHolder, Report, Verdict};
 pub use verifier::{DOCUMENT_BYTES_MAX, FILES_MAX, Verifier, verify};

@@ -21,11 +21,13 @@ pub struct Policy {
     pub unpinned_keys: Vec<AgentPublicKey>,
     /// Pinned Merkle roots or state roots.
     pub roots: Vec<Hash>,
-    /// The keys of the authors of an export's events, or of a single event.
+    /// Pinned authors. Every event of such an author, in any file, must be signed with one of the keys listed for them.
     pub agent_keys: Vec<AgentKey>,
     /// The fingerprints of pinned passkeys. If there are any, one of them must have signed each decision, and every file
     /// must be an approval proof, a bundle or restore records.
     pub passkeys: Vec<Hash>,
+    /// Like `passkeys`, but each is pinned for a person, who can decide with no other. Nobody else can decide with it.
+    pub passkey_owners: Vec<PasskeyOwner>,
     /// The trusted logs and witnesses; in JSON, the text of a policy file. If it is set, every file but restore records must
     /// carry a checkpoint that meets it and that covers all of the file's events.
     #[serde(deserialize_with = "not_null")]
@@ -34,12 +36,17 @@ pub struct Policy {
     pub tenant_id: Option<TenantId>,
     /// Rejects files that no pinned key covers, and files with warnings.
     pub strict: bool,
+    /// Requires every call to be proven: its rule, its request and, if the rule needs one, its approval. Every file must be a
+    /// bundle, an audit file or restore records.
+    pub proven_calls: bool,
     /// The required kind of file. By default, the content determines it.
     pub kind: Option<Kind>,
     /// Results of earlier verifications, which the commitments of an export or a single event must continue.
     pub checkpoints: Vec<Checkpoint>,
     /// Lists all of an export's commitments, agent keys and erasures. Memory then grows with the file.
     pub list_all: bool,
+    #[serde(skip)]
+    pub(crate) successors: Vec<Successor>,
 }
 
 /// An author's public key.
@@ -59,6 +66,31 @@ impl AgentKey {
     /// Pins one key of an author.
     pub const fn new(agent_id: AgentId, key_id: u32, public_key: AgentPublicKey) -> Self {
         Self { agent_id, key_id, public_key }
+    }
+}
+
+/// One of [`Policy::sequencer_keys`] that is trusted only because a pinned key vouches for it.
+#[derive(Debug, Clone)]
+pub(crate) struct Successor {
+    pub(crate) pinned: AgentPublicKey,
+    pub(crate) key: AgentPublicKey,
+}
+
+/// A person's passkey.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PasskeyOwner {
+    /// The person's name as their decisions have it, or their ID.
+    pub name: String,
+    /// The passkey's fingerprint.
+    pub fingerprint: Hash,
+}
+
+impl PasskeyOwner {
+    /// Pins one passkey of a person.
+    pub fn new(name: impl Into<String>, fingerprint: Hash) -> Self {
+        Self { name: name.into(), fingerprint }
     }
 }
 
@@ -87,11 +119,32 @@ pub enum Kind {
     Commitment,
     /// An organization's restore records.
     RestoreRecords,
+    /// An audit file: the calls of a period.
+    Audit,
 }
 
 impl Policy {
+    /// Also trusts a successor of a pinned key, which the caller has verified with [`bowline_ves::follow_successions`].
+    /// A report credits its signatures to the pin.
+    pub fn trust_successor(&mut self, pinned: AgentPublicKey, key: AgentPublicKey) {
+        if !self.sequencer_keys.contains(&key) {
+            self.sequencer_keys.push(key);
+        } else if !self.is_successor(&key) {
+            return;
+        }
+        self.successors.push(Successor { pinned, key });
+    }
+
+    pub(crate) fn is_successor(&self, key: &AgentPublicKey) -> bool {
+        self.successors.iter().any(|successor| successor.key == *key)
+    }
+
     pub(crate) fn is_pinned(&self) -> bool {
         !self.sequencer_keys.is_empty()
+    }
+
+    pub(crate) fn pins_passkeys(&self) -> bool {
+        !self.passkeys.is_empty() || !self.passkey_owners.is_empty()
     }
 
     pub(crate) fn allows_root(&self, root: &Hash) -> bool {

@@ -2,13 +2,15 @@
 //!
 //! A report about several files has the weakest of their verdicts. A failed report states nothing but its error.
 
+use bowline_records::names;
 use bowline_types::{StreamId, TenantId, Timestamp};
 use bowline_ves::{AgentPublicKey, Hash, Receipt};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::pins::{Match, PinMatches};
 use crate::restore::Restore;
-use crate::{Checkpoint, Error, ErrorCode, Policy};
+use crate::{Checkpoint, Error, ErrorCode, Pin, Policy};
 
 pub(crate) const UNSIGNED_ROOTS: &str =
     "The Merkle roots are not signed. Compare them with an anchor or with commitments that you kept.";
@@ -46,6 +48,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The keys that signed, and who holds them according to the files.
     pub keys: Vec<KeyHolder>,
+    /// What each pin of the policy proved, including those that match nothing.
+    pub pins: Vec<Pin>,
     /// Reasons to doubt an intact file.
     pub warnings: Vec<String>,
     /// What the files do not prove.
@@ -59,12 +63,20 @@ pub struct Report {
     pub(crate) positions: Vec<Position>,
     #[serde(skip)]
     pub(crate) restores: Vec<Restore>,
+    #[serde(skip)]
+    pub(crate) pin_matches: PinMatches,
+    /// The time of the last cosignature of a witness in the policy.
+    #[serde(skip)]
+    pub(crate) witnessed_at: Option<Timestamp>,
     /// Whether the file was compared with the pinned passkeys. Any other cannot satisfy such a policy.
     #[serde(skip)]
     pub(crate) meets_passkey_pins: bool,
     /// The same for the witness policy.
     #[serde(skip)]
     pub(crate) meets_witness_policy: bool,
+    /// The same for [`Policy::proven_calls`].
+    #[serde(skip)]
+    pub(crate) meets_proven_calls: bool,
 }
 
 /// An event's place in the log, with the hash that the sequencer signed for it.
@@ -103,7 +115,7 @@ pub struct Finding {
 pub struct KeyHolder {
     /// The public key in hex.
     pub key: String,
-    /// For example `the sequencer`, `Alice` or `the node for Alice`.
+    /// For example `the sequencer`, `a passkey of Alice` or `the node for Alice`.
     pub holder: String,
 }
 
@@ -139,8 +151,12 @@ impl Report {
             details: Value::Null,
             positions: Vec::new(),
             restores: Vec::new(),
+            pins: Vec::new(),
+            pin_matches: PinMatches::default(),
+            witnessed_at: None,
             meets_passkey_pins: false,
             meets_witness_policy: false,
+            meets_proven_calls: false,
         };
         if let Some(tenant_id) = tenant_id {
             report.found(format!("It belongs to the organization {tenant_id}"), "");
@@ -177,7 +193,14 @@ impl Report {
         push_new(&mut self.keys, KeyHolder { key: key.to_string(), holder: printable(holder.as_ref()) });
     }
 
+    /// Reports a sequencer key that signed something in the file.
     pub(crate) fn sequencer(&mut self, key: &AgentPublicKey, policy: &Policy) {
+        self.pin_matches.add(Match::SequencerKey(key.to_bytes()));
+        self.listed_sequencer(key, policy);
+    }
+
+    /// Reports a sequencer key that the file lists, and that may have signed nothing.
+    pub(crate) fn listed_sequencer(&mut self, key: &AgentPublicKey, policy: &Policy) {
         self.held_by(key, "the sequencer");
         if !policy.is_pinned() {
             self.not_proven(format!(
@@ -187,16 +210,22 @@ impl Report {
     }
 
     /// Applies the requirements that are the same for every kind of file.
-    pub(crate) fn enforce(self, policy: &Policy) -> Result<Self, Error> {
+    pub(crate) fn enforce(mut self, policy: &Policy) -> Result<Self, Error> {
+        for (_, record) in &self.restores {
+            self.pin_matches.check_author(names::JOURNAL_SIGNER, &record.sequencer_key, policy)?;
+        }
+        self.pins = self.pin_matches.describe(policy);
         let violation = if let Some(required) = policy.tenant_id.filter(|id| Some(*id) != self.tenant_id) {
             match self.tenant_id {
                 Some(found) => format!("the file belongs to the organization {found}, not to {required}"),
                 None => format!("the file does not prove that it belongs to the organization {required}"),
             }
-        } else if !policy.passkeys.is_empty() && !self.meets_passkey_pins {
+        } else if policy.pins_passkeys() && !self.meets_passkey_pins {
             "only an approval proof or a bundle can show that a pinned passkey signed".to_owned()
         } else if policy.witness_policy.is_some() && !self.meets_witness_policy {
             "the policy requires a checkpoint, and the file has none; ask for a file that was made with --witnessed".to_owned()
+        } else if policy.proven_calls && !self.meets_proven_calls {
+            "only a bundle or an audit file can prove calls".to_owned()
         } else if policy.strict && self.verdict == Verdict::Unpinned {
             "strict verification failed: no pinned key or root covers the file".to_owned()
         } else if policy.strict && !self.warnings.is_empty() {
@@ -207,13 +236,14 @@ impl Report {
         Err(Error::new(ErrorCode::PolicyViolated, violation))
     }
 
-    /// Combines the reports of two accepted files.
+    /// Combines the reports of two accepted files. The caller then describes the pins again.
     pub(crate) fn merge(mut self, other: Self) -> Self {
         if self.verdict == Verdict::Verified || other.verdict == Verdict::Inconclusive {
             self.verdict = other.verdict;
         }
         self.positions.extend(other.positions);
         self.restores.extend(other.restores);
+        self.pin_matches.merge(other.pin_matches);
         self.findings.extend(other.findings);
         self.checkpoints.extend(other.checkpoints);
         other.keys.into_iter().for_each(|key| push_new(&mut self.keys, key));
@@ -231,7 +261,7 @@ fn push_new<T: PartialEq>(list: &mut Vec<T>, item: T) {
 }
 
 /// Keeps a name or title from adding lines to a report, or from reordering the text around it.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(
         |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'),
         " ",

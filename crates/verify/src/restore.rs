@@ -40,7 +40,9 @@ pub(crate) fn verify_file(text: &str, policy: &Policy) -> Result<Report, Error> 
     report.add_restores(&restores);
     report.not_proven("A file cannot show that it has all restore records.");
     // Records only accompany other files.
-    (report.meets_passkey_pins, report.meets_witness_policy) = (true, true);
+    report.meets_passkey_pins = true;
+    report.meets_witness_policy = true;
+    report.meets_proven_calls = true;
     if restores.is_empty() { Ok(report) } else { report.enforce(policy) }
 }
 

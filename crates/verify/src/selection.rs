@@ -51,7 +51,7 @@ impl Document {
 
 fn recognize(text: &str) -> Result<Kind, Error> {
     const EXPECTED: &str =
-        "unrecognized file: expected an export, bundle, event, receipt, commitment or proof";
+        "unrecognized file: expected an export, audit file, bundle, event, receipt, commitment or proof";
     let markers: Markers =
         serde_json::from_str(text).map_err(|error| Error::unreadable(format!("{EXPECTED} ({error})")))?;
     let kinds = [
@@ -127,6 +127,7 @@ fn verify_or_keep(
         Kind::BlockReceipt => return block_receipt::verify(text, policy).map(Some),
         Kind::RestoreRecords => return restore::verify_file(text, policy).map(Some),
         Kind::Export => return Err(Error::unreadable("an export must have one JSON value per line")),
+        Kind::Audit => return Err(Error::unreadable("an audit file must have one JSON value per line")),
         Kind::Event => files.events.push(EventFile::parse(text, policy)?),
         Kind::Receipt => files.evidence.receipts.push(event::parse_receipt(text)?),
         Kind::InclusionProof => files.evidence.proofs.push(ProofFile::parse(text)?),

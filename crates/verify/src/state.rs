@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::pins::Match;
 use crate::{Error, Policy, Report};
 
 /// What the caller knows about the chain.
@@ -141,6 +142,7 @@ impl VerifiedState {
         if let Some(header) = header {
             pins.report_header(header, &mut report);
         }
+        report.pin_matches.add_root(*root, policy);
         report.unsigned_members(unproven);
         report.details = json!({
             "valid": true, "exists": proof.value.is_some(), "key": hex::encode(&proof.key),
@@ -175,6 +177,7 @@ impl ChainPins {
     ) {
         report.found(format!("The sequencer signed the header of block {height}"), format!("chain {chain}"));
         report.held_by(sequencer, "the chain's sequencer");
+        report.pin_matches.add(Match::SequencerKey(sequencer.0));
         if self.signers.is_empty() {
             report.not_proven(format!(
                 "Anyone can sign a header. Compare the key with a trusted copy: {sequencer}"

@@ -1,14 +1,15 @@
 //! Receives files in chunks, and gives one verdict for all of them.
 //!
-//! An export is verified as it arrives. Other files are held until the end, because they may belong together. The first error
+//! An export or audit file is verified as it arrives. Other files are held until the end, because they may belong together. The first error
 //! is final: later input is ignored, and the report has that error.
 
+use crate::audit::{self, AuditLines};
 use crate::export::ExportLines;
 use crate::lines::Lines;
 use crate::selection::{self, Document};
 use crate::{Error, ErrorCode, Kind, Policy, Report};
 
-/// The total size of the files other than exports, and the size of one line of an export.
+/// The total size of the files other than exports and audit files, and the size of one line of those.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 /// Files in one verification.
@@ -39,6 +40,7 @@ struct Progress {
 enum Content {
     Document(Vec<u8>),
     Export(Box<ExportLines>),
+    Audit(Box<AuditLines>),
 }
 
 impl Verifier {
@@ -94,6 +96,7 @@ impl Progress {
         }
         let content = match self.policy.kind {
             Some(Kind::Export) => Content::export(&self.policy),
+            Some(Kind::Audit) => Content::audit(&self.policy),
             _ => Content::Document(Vec::new()),
         };
         self.file = Some((name.to_owned(), Lines::default(), content));
@@ -108,6 +111,7 @@ impl Progress {
             .map_err(in_file)?;
         match content {
             Content::Export(export) => self.exports.push(export.finish(&self.policy).map_err(in_file)?.1),
+            Content::Audit(audit) => self.exports.push(audit.finish(&self.policy).map_err(in_file)?.1),
             Content::Document(bytes) => {
                 self.documents.push(Document::new(&name, bytes, &self.policy).map_err(in_file)?)
             }
@@ -123,6 +127,7 @@ impl Progress {
         let reports = self.exports.into_iter().chain(selection::verify(&self.documents, &self.policy)?);
         let mut report =
             reports.reduce(Report::merge).ok_or_else(|| Error::incomplete("no file was selected"))?;
+        report.pins = report.pin_matches.describe(&self.policy);
         if has_uncompared {
             report.not_proven(
                 format!("Only the last {} events of an export were compared with the other files, which may be from another history.", crate::export::COMPARED_EVENTS_MAX),
@@ -140,15 +145,26 @@ impl Content {
         Self::Export(Box::new(ExportLines::new(policy)))
     }
 
+    fn audit(policy: &Policy) -> Self {
+        Self::Audit(Box::new(AuditLines::new(policy)))
+    }
+
     fn push(&mut self, line: &[u8], policy: &Policy, document_bytes: &mut usize) -> Result<(), Error> {
         let is_first = matches!(self, Self::Document(bytes) if bytes.is_empty());
-        if is_first && policy.kind.is_none() && selection::is_export_header(line) {
-            *self = Self::export(policy);
+        if is_first && policy.kind.is_none() {
+            if audit::is_header(line) {
+                *self = Self::audit(policy);
+            } else if selection::is_export_header(line) {
+                *self = Self::export(policy);
+            }
         }
         match self {
             Self::Export(export) => export.push(line, policy),
+            Self::Audit(audit) => audit.push(line, policy),
             Self::Document(_) if *document_bytes + line.len() > DOCUMENT_BYTES_MAX => {
-                let message = format!("only exports can be larger than {DOCUMENT_BYTES_MAX} bytes in total");
+                let message = format!(
+                    "only exports and audit files can be larger than {DOCUMENT_BYTES_MAX} bytes in total"
+                );
                 Err(Error::new(ErrorCode::TooLarge, message))
             }
             Self::Document(bytes) => {

@@ -53,6 +53,10 @@ impl ExportCheckpoint {
         Ok(())
     }
 
+    pub(crate) fn evidence(&self) -> Option<&Evidence> {
+        self.evidence.as_ref()
+    }
+
     pub(crate) fn commitment(&mut self, commitment: &Commitment) -> Result<(), Error> {
         self.require_none_pending()?;
         self.has_commitments = true;
@@ -115,13 +119,16 @@ impl Report {
             self.found(format!("The witness {} cosigned the checkpoint", key.name()), format!("at {at}"));
             self.held_by(key, "a witness");
             witnesses.push(json!({ "name": key.name(), "cosigned_at": at }));
+            // The earliest could be from the one dishonest witness.
+            self.witnessed_at = self.witnessed_at.max(Some(at));
         }
         self.not_proven(match witnesses.is_empty() {
             true => "No witness was checked, so the operator may have signed another history too. Verify with a witness policy.",
             false => "The log may also contain a conflicting commitment. Only a monitor of the stream rules that out.",
         });
-        self.details["checkpoint"] =
-            json!({ "origin": origin, "size": head.size, "root": head.root, "witnesses": witnesses });
+        self.details["checkpoint"] = json!({
+            "origin": origin, "size": head.size, "root": head.root, "witnesses": witnesses, "witnessed_at": self.witnessed_at,
+        });
         Ok(())
     }
 }

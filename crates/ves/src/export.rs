@@ -15,6 +15,8 @@
 //! erased event, with no other event in between.
 //! Version 4 adds `{"checkpoint":{…}}` as the second line and `{"inclusion":{…}}` after each commitment, which this crate
 //! passes on unverified. Its end line has the sequencer's `signature` of the content hash.
+//! Version 5 adds `{"erasure_proof":{…}}` after the last event, for erasure events that come after the range. This crate
+//! passes those on unverified too.
 //!
 //! The writer refuses lines that would make the file unverifiable: a gap, a repeated number, a commitment out
 //! of place, an end before the last event.
@@ -42,6 +44,8 @@ pub(crate) const HYBRID_EXPORT_VERSION: u32 = 2;
 pub(crate) const EXPORT_VERSION_3: u32 = 3;
 
 pub(crate) const CHECKPOINT_EXPORT_VERSION: u32 = 4;
+
+pub(crate) const ERASURE_PROOF_EXPORT_VERSION: u32 = 5;
 
 /// One of the sequencer's public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,9 +182,25 @@ impl<W: Write> ExportWriter<W> {
         successions: &[KeySuccession],
         checkpoint: &str,
     ) -> io::Result<Self> {
-        let mut writer = Self::start(sink, header, CHECKPOINT_EXPORT_VERSION, Some(successions.to_vec()))?;
-        write!(writer.line, "{{\"checkpoint\":{checkpoint}}}")?;
-        writer.write_line().map(|()| writer)
+        Self::start(sink, header, CHECKPOINT_EXPORT_VERSION, Some(successions.to_vec()))?
+            .with_checkpoint(checkpoint)
+    }
+
+    /// Like [`Self::new_v4`], for a file of version 5, which can also contain [erasure proofs](Self::erasure_proof).
+    pub fn new_v5(
+        sink: W,
+        header: &ExportHeader,
+        successions: &[KeySuccession],
+        checkpoint: &str,
+    ) -> io::Result<Self> {
+        Self::start(sink, header, ERASURE_PROOF_EXPORT_VERSION, Some(successions.to_vec()))?
+            .with_checkpoint(checkpoint)
+    }
+
+    fn with_checkpoint(mut self, checkpoint: &str) -> io::Result<Self> {
+        write!(self.line, "{{\"checkpoint\":{checkpoint}}}")?;
+        self.write_line()?;
+        Ok(self)
     }
 
     fn start(
@@ -311,6 +331,17 @@ impl<W: Write> ExportWriter<W> {
             return Err(misuse("an inclusion proof requires an export of version 4"));
         }
         write!(self.line, "{{\"inclusion\":{inclusion}}}")?;
+        self.write_line()
+    }
+
+    /// Writes the proof that the checkpoint includes an erasure event after the range, as one line of JSON.
+    pub fn erasure_proof(&mut self, proof: &str) -> io::Result<()> {
+        if self.version < ERASURE_PROOF_EXPORT_VERSION || self.next <= self.sequence_end {
+            return Err(misuse(
+                "an erasure proof requires an export of version 5, and follows its last event",
+            ));
+        }
+        write!(self.line, "{{\"erasure_proof\":{proof}}}")?;
         self.write_line()
     }
 

@@ -103,6 +103,8 @@ pub enum ExportItem {
     Checkpoint(String),
     /// The JSON of the proof that the checkpoint includes the preceding commitment, which is not verified here.
     Inclusion(String),
+    /// The JSON of the proof that the checkpoint includes an erasure event after the range, which is not verified here.
+    ErasureProof(String),
 }
 
 impl ExportVerifier {

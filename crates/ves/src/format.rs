@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::export::CHECKPOINT_EXPORT_VERSION;
+use crate::export::ERASURE_PROOF_EXPORT_VERSION;
 
 /// The deepest marker is `events[].event.receipt.attestation.version`, in an approval proof.
 const DEPTH_MAX: usize = 4;
@@ -46,7 +46,7 @@ impl NewerFormat {
             let marker = |format, supported| Self::of(format, value.get().parse().ok()?, supported);
             let nested = |value: &RawValue| Self::find_in(name, value.get(), depth + 1);
             match name.as_str() {
-                "bowline_export" => marker("export", CHECKPOINT_EXPORT_VERSION.into()),
+                "bowline_export" => marker("export", ERASURE_PROOF_EXPORT_VERSION.into()),
                 "ves_version" if parent.starts_with("commitment") || members.contains_key("merkle_root") => {
                     marker("VES", 1)
                 }

@@ -31,7 +31,7 @@ const TABLES_MAX: usize = 1024;
 pub struct TrustedKeys {
     /// The sequencer's keys. If there are any, only they and their successors may have signed receipts.
     pub sequencer_keys: Vec<AgentPublicKey>,
-    /// Agents' keys. One that the file gives differently is an error; one that the file lacks is used.
+    /// Agents' keys. An agent that has any may sign only with them. One that the file lacks is used.
     pub agent_keys: HashMap<(AgentId, u32), AgentPublicKey>,
 }
 
@@ -110,6 +110,7 @@ impl crate::check::VerifyKey for AgentKey {
 /// The agents' keys known so far.
 pub(crate) struct AgentKeys {
     pinned: TrustedKeys,
+    pinned_by_agent: HashMap<AgentId, Vec<AgentPublicKey>>,
     known: HashMap<(AgentId, u32), AgentKey>,
     tables: usize,
     /// Keys of the file that no pin confirms.
@@ -120,7 +121,11 @@ pub(crate) struct AgentKeys {
 
 impl AgentKeys {
     pub(crate) fn new(pinned: TrustedKeys) -> Self {
-        Self { pinned, known: HashMap::new(), tables: 0, from_file: 0, from_pins: 0 }
+        let mut pinned_by_agent: HashMap<AgentId, Vec<AgentPublicKey>> = HashMap::new();
+        for ((agent_id, _), key) in &pinned.agent_keys {
+            pinned_by_agent.entry(*agent_id).or_default().push(*key);
+        }
+        Self { pinned, pinned_by_agent, known: HashMap::new(), tables: 0, from_file: 0, from_pins: 0 }
     }
 
     /// Accepts a key of the file, or returns the reason against it.
@@ -130,6 +135,10 @@ impl AgentKeys {
         let key = record.public_key;
         if self.pinned.agent_keys.get(&id).is_some_and(|pin| *pin != key) {
             return Err(format!("{named} is not the pinned key"));
+        }
+        // The operator assigns key IDs, so it could register its own key for the agent under an ID that has no pin.
+        if self.pinned_by_agent.get(&record.agent_id).is_some_and(|pins| !pins.contains(&key)) {
+            return Err(format!("{named} is not one of the keys that are pinned for that agent"));
         }
         match self.known.get(&id) {
             Some(known) if known.key == key && known.ml_dsa == record.ml_dsa_65_public_key => Ok(()),
@@ -171,7 +180,7 @@ impl AgentKeys {
     }
 
     fn add(&mut self, id: (AgentId, u32), key: AgentPublicKey, ml_dsa: Option<MlDsaPublicKey>, line: u64) {
-        if self.pinned.agent_keys.contains_key(&id) {
+        if self.pinned_by_agent.contains_key(&id.0) {
             self.from_pins += 1;
         } else {
             self.from_file += 1;

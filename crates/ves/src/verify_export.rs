@@ -18,8 +18,8 @@ use crate::commitment::{Commitment, MEMBERS};
 use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, UNPROVEN_MEMBERS};
 use crate::erasure::{self, Erasure};
 use crate::export::{
-    CHECKPOINT_EXPORT_VERSION, EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, ExportedKey,
-    HYBRID_EXPORT_VERSION, SequencerKeyRecord, WireEnd, WireHeader,
+    CHECKPOINT_EXPORT_VERSION, ERASURE_PROOF_EXPORT_VERSION, EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader,
+    ExportedKey, HYBRID_EXPORT_VERSION, SequencerKeyRecord, WireEnd, WireHeader,
 };
 use crate::export_error::ExportError;
 use crate::export_lines::ExportItem;
@@ -71,13 +71,14 @@ struct WireLine<'a> {
     erasure: Option<&'a RawValue>,
 }
 
-/// The lines that version 4 adds.
+/// The lines that versions 4 and 5 add.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum CheckpointLine<'a> {
     #[serde(borrow)]
     Checkpoint(&'a RawValue),
     Inclusion(&'a RawValue),
+    ErasureProof(&'a RawValue),
 }
 
 /// The fields that the sequencer adds to an envelope.
@@ -155,6 +156,7 @@ impl Verifier {
             return Ok(LineKind::Item(match added {
                 CheckpointLine::Checkpoint(json) => ExportItem::Checkpoint(json.get().to_owned()),
                 CheckpointLine::Inclusion(json) => ExportItem::Inclusion(json.get().to_owned()),
+                CheckpointLine::ErasureProof(json) => self.erasure_proof(line.number, json)?,
             }));
         }
         let wire: WireLine<'_> =
@@ -213,6 +215,14 @@ impl Verifier {
             return Ok(());
         };
         Err(ExportError::BadLine { line, problem: problem.to_owned() })
+    }
+
+    fn erasure_proof(&self, line: u64, proof: &RawValue) -> Result<ExportItem, ExportError> {
+        if self.version < ERASURE_PROOF_EXPORT_VERSION || self.next <= self.header.sequence_end {
+            let problem = "an erasure proof requires format version 5, and follows the last event";
+            return Err(ExportError::BadLine { line, problem: problem.to_owned() });
+        }
+        Ok(ExportItem::ErasureProof(proof.get().to_owned()))
     }
 
     fn event(&mut self, line: u64, event: &str, receipt: &str) -> Result<LineKind, ExportError> {
@@ -450,8 +460,8 @@ fn parse_header(text: &str) -> Result<(u32, ExportHeader, Vec<KeySuccession>), S
         bowline_export: u32,
     }
     let Version { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if !(EXPORT_VERSION..=CHECKPOINT_EXPORT_VERSION).contains(&bowline_export) {
-        return Err(format!("format version {bowline_export}; this verifier supports 1 to 4"));
+    if !(EXPORT_VERSION..=ERASURE_PROOF_EXPORT_VERSION).contains(&bowline_export) {
+        return Err(format!("format version {bowline_export}; this verifier supports 1 to 5"));
     }
     let wire: WireHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;
     if wire.key_successions.is_some() && bowline_export < EXPORT_VERSION_3 {

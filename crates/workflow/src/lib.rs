@@ -6,10 +6,12 @@
 #[cfg(target_arch = "wasm32")]
 extern crate bowline_route_macros as utoipa;
 
+pub mod call;
 pub mod condition;
 pub mod definition;
 pub mod fields;
 pub mod instance;
+pub mod key_owners;
 pub mod objection;
 pub mod objects;
 pub mod passkey;

@@ -70,7 +70,7 @@ const LAYERS: &[Row] = &[
     Row { name: TYPES, layer: 0, may_use: &[] },
     Row { name: VES, layer: 0, may_use: &[TYPES] },
     Row { name: RECORDS, layer: 0, may_use: &[TYPES, VES] },
-    Row { name: WORKFLOW, layer: 0, may_use: &[TYPES, VES, ROUTE_MACROS] },
+    Row { name: WORKFLOW, layer: 0, may_use: &[TYPES, VES, RECORDS, ROUTE_MACROS] },
     Row { name: TLOG, layer: 0, may_use: &[TYPES, VES] },
     Row { name: VERIFY, layer: 0, may_use: &[TYPES, VES, RECORDS, TLOG, WORKFLOW, ROUTE_MACROS] },
     Row { name: "bowline-verify-wasm", layer: 0, may_use: &[VERIFY] },

@@ -104,13 +104,15 @@ pub(super) async fn put(
             "inline calls would bypass it; set `inline_contract_calls: false` first",
         ));
     }
-    if !actions::put(&service.engine, &service.to_store(&action).await?).await? {
+    let stored = service.to_store(&action, member.who()).await?;
+    if !actions::put(&service.engine, &stored).await? {
         return Err(ApiError::field(
             "name",
             format!("the organization already has {ACTIONS_MAX} actions; delete one first"),
         ));
     }
     state.audit(&member, tenant_id, "action.set", format!("{} {}", action.name, action.hash)).await;
+    service.record_definition(&stored).await.map_err(api_error)?;
     tokio::time::timeout(CANCEL_TIME_MAX, service.settle_all(Unsettled::Outdated)).await.ok();
     Ok(data(action.into()))
 }
@@ -162,7 +164,8 @@ pub(super) async fn delete(
     if !actions::delete(&state.service.engine, tenant_id, &name).await? {
         return Err(api_error(no_such_action()));
     }
-    state.audit(&member, tenant_id, "action.deleted", name).await;
+    state.audit(&member, tenant_id, "action.deleted", name.clone()).await;
+    state.service.record_deletion(tenant_id, name, member.who()).await.map_err(api_error)?;
     tokio::time::timeout(CANCEL_TIME_MAX, state.service.settle_all(Unsettled::Outdated)).await.ok();
     Ok(StatusCode::NO_CONTENT)
 }

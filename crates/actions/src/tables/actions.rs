@@ -10,6 +10,7 @@ use bowline_store::sql::{Row, decode, only, sql};
 use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
+use bowline_workflow::call::Change;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
@@ -28,9 +29,9 @@ pub(crate) struct StoredAction {
     pub(crate) version_id: Uuid,
     pub(crate) hash: Hash,
     pub(crate) definition: Definition,
-    /// Whether its calls record their prepared request. False if a node of version 0.4.0 may have had to read it.
-    #[serde(default)]
-    pub(crate) records_requests: bool,
+    /// Absent if a node of version 0.4.0 may have had to read it. Neither it nor the prepared requests of its calls are recorded then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) change: Option<Change>,
     #[serde(skip)]
     pub(crate) sealed: Option<Vec<u8>>,
 }

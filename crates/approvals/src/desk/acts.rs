@@ -187,6 +187,7 @@ impl Desk {
             }
         }
         self.admit_passkey(caller, instance, record)?;
+        Box::pin(self.require_distinct_voter(caller.tenant_id, instance, record)).await?;
         check_against(instance, &record.action)?;
         require_room(caller, instance, &record.action, bytes)?;
         self.require_step_support(instance, record).await?;

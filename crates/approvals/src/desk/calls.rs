@@ -9,10 +9,11 @@ use bowline_causation::calls::{Approvals, CallApproval, CallError, CallWorkflow,
 use bowline_causation::{ActionError, Automation, CausedBy};
 use bowline_types::TenantId;
 use bowline_ves::Hash;
+use bowline_workflow::call::{REVIEW_WORKFLOW_ID, review_workflow};
 use uuid::Uuid;
 
+use super::Desk;
 use super::native::{StartApproval, submit_step};
-use super::{Desk, review};
 use crate::caller::Caller;
 use crate::definition::{Definition, Outcome};
 use crate::entity::Workflow;
@@ -76,7 +77,7 @@ impl Approvals for StartApproval {
     }
 
     async fn check_review(&self, tenant_id: TenantId, review: &Review) -> Result<(), CallError> {
-        match self.desk.problems(tenant_id, &review::workflow(review)).await?.first() {
+        match self.desk.problems(tenant_id, &workflow_of(review)).await?.first() {
             Some(problem) => Err(CallError::invalid("approval.role", &problem.message)),
             None => Ok(()),
         }
@@ -146,7 +147,7 @@ impl StartApproval {
                 let workflow = self.published(approval.tenant_id, name).await?;
                 (workflow.id, workflow.version, workflow.definition)
             }
-            CallWorkflow::Review(rule) => (review::WORKFLOW_ID, 1, review::workflow(rule)),
+            CallWorkflow::Review(rule) => (REVIEW_WORKFLOW_ID, 1, workflow_of(rule)),
         };
         let affiliation = caller.affiliation(caller.actor.id, &definition);
         let unseen = Instance::unseen(definition.hash());
@@ -170,6 +171,10 @@ impl StartApproval {
             None => Ok(instance),
         }
     }
+}
+
+fn workflow_of(review: &Review) -> Definition {
+    review_workflow(&review.role, review.quorum, review.expiry_hours)
 }
 
 fn approver_problem(instance: &Instance) -> Option<&'static str> {

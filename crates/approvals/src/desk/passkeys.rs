@@ -186,6 +186,9 @@ impl Desk {
         let mut person = lock.load(id).await?;
         person.passkeys = person.passkeys.at(self.now());
         let Some(deed) = change(&mut person.passkeys)? else { return Ok(()) };
+        if let Deed::PasskeyEnrolled { enrolment } = &deed {
+            self.require_unshared_keys(by.tenant_id, id, &[enrolment.passkey.identity()]).await?;
+        }
         lock.save(&person, Some(PersonRecord::new(&by.actor, person.named(), deed))).await
     }
 

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_store::StoreError;
 use bowline_types::{AgentId, EventId, TenantId};
 use bowline_ves::SecretKey;
+use bowline_workflow::key_owners::KeyIdentity;
 
 use super::people_lock::PeopleLock;
 use super::{Desk, Statement, busy, payload, place_of_key};
@@ -93,6 +94,9 @@ impl Desk {
             return Err(Refusal::new(409, "TOO_MANY_PEOPLE", message));
         }
         let id = AgentId::random();
+        let mut keys = Vec::from_iter(new.public_key.map(KeyIdentity::from));
+        keys.extend(KeyIdentity::of_wallet(&login));
+        self.require_unshared_keys(tenant_id, id, &keys).await?;
         let details = self.check_affiliation(tenant_id, id, &affiliation).await?;
         let (public_key, sealed_key) = match new.public_key {
             Some(key) => (key, None),

@@ -37,7 +37,7 @@ impl Directory<'_> {
         &mut self,
         instance: &mut Instance,
     ) -> Result<Option<Affiliation>, StoreError> {
-        let is_published = instance.workflow_id != super::review::WORKFLOW_ID;
+        let is_published = instance.workflow_id != bowline_workflow::call::REVIEW_WORKFLOW_ID;
         if is_published && (instance.is_draft() || instance.outcome() == Some(Outcome::Rejected)) {
             let published = match self.workflows.entry(instance.workflow_id) {
                 Entry::Occupied(known) => *known.get(),

@@ -288,7 +288,7 @@ async fn me(State(desk): State<Desk>, caller: Caller) -> Answer<Details> {
 /// Add a person.
 #[utoipa::path(post, path = "/", operation_id = "add_person", tag = "people", request_body = NewPersonBody, responses(
     (status = 201, description = "The person", body = Done<Details>),
-    (status = 409, description = "`DUPLICATE_ENTRY`: the login is already in use; `TOO_MANY_PEOPLE`")))]
+    (status = 409, description = "`DUPLICATE_ENTRY`: the login or key is already in use; `TOO_MANY_PEOPLE`")))]
 async fn add(
     State(desk): State<Desk>,
     caller: Caller,

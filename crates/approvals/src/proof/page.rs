@@ -138,7 +138,7 @@ pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
         .filter_map(|step| Some((format!("a passkey of {}", escaped(&step.actor)), code(step.passkey?))));
     let mut keys: Vec<(String, String)> = steps
         .iter()
-        .map(|step| (escaped(&step.signed_by), code(step.key)))
+        .map(|step| (escaped(&step.key_holder), code(step.key)))
         .chain(wallets)
         .chain(passkeys)
         .collect();

@@ -60,6 +60,8 @@ bowline_conformance::conformance! {
     passkeys {
         a_reset_takes_a_day_and_proofs_report_it,
         a_workflow_requires_a_passkey_for_the_current_content,
+        a_key_is_registered_for_one_person,
+        a_passkey_that_changed_owners_votes_once,
     }
     people {
         concurrent_changes_keep_the_rules_and_the_trail_true,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_approvals::proof::{Trusted, verify};
-use bowline_approvals::{Action, Assertion, Caller, Credential, Instance, NewPasskey, Refusal};
+use bowline_approvals::{Action, Assertion, Caller, Credential, Instance, NewPasskey, NewPerson, Refusal};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
 use bowline_verify::Policy;
@@ -16,7 +16,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use crate::rig::{APPROVED, Rig, definition, purchase};
+use crate::rig::{APPROVED, PASSWORD, Rig, definition, purchase};
 
 const DAY_SECS: i64 = 86_400;
 
@@ -149,4 +149,51 @@ pub(crate) async fn a_workflow_requires_a_passkey_for_the_current_content(databa
     assert_eq!(device.approve(&rig, &deputy, id, wait).await.unwrap_err().code(), "CHALLENGE_EXPIRED");
     let voted = device.approve(&rig, &deputy, id, async || {}).await.unwrap();
     assert_eq!(voted.progress().unwrap(), "1 of 2 approvals, waiting for Approver");
+}
+
+pub(crate) async fn a_key_is_registered_for_one_person(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let admin = rig.desk.operator(rig.tenant_id);
+    let (bob_id, bob) = rig.person_with("bob", &["APPROVER"], None).await;
+    let cat = rig.person("cat", &["APPROVER"]).await;
+    let shared = Device(1);
+    shared.enrol(&rig, &bob).await.unwrap();
+    assert_eq!(shared.enrol(&rig, &cat).await, Err("DUPLICATE_ENTRY"));
+    rig.desk.revoke_passkey(&admin, bob_id, shared.credential().fingerprint()).await.unwrap();
+    assert_eq!(shared.enrol(&rig, &cat).await, Err("DUPLICATE_ENTRY"), "bob still has the device");
+    Device(2).enrol(&rig, &cat).await.unwrap();
+
+    let with_the_same_key = NewPerson {
+        login: "dan".to_owned(),
+        name: "dan".to_owned(),
+        roles: ["APPROVER".to_owned()].into(),
+        password: Some(PASSWORD.to_owned()),
+        public_key: Some(SecretKey::from_seed([2; 32]).public()),
+    };
+    assert_eq!(rig.desk.add_person(&admin, with_the_same_key).await.unwrap_err().code(), "DUPLICATE_ENTRY");
+}
+
+pub(crate) async fn a_passkey_that_changed_owners_votes_once(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let admin = rig.desk.operator(rig.tenant_id);
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob_id, bob) = rig.person_with("bob", &["APPROVER"], None).await;
+    rig.person("cat", &["APPROVER"]).await;
+    rig.person("dan", &["APPROVER"]).await;
+    let request = rig.submitted(&ann, &rig.publish().await).await.id;
+    let device = Device(1);
+    device.enrol(&rig, &bob).await.unwrap();
+    device.approve(&rig, &rig.sign_in("bob").await, request, async || {}).await.unwrap();
+
+    // After a reset, only the request's history shows who had the passkey.
+    rig.desk.reset_passkeys(&admin, bob_id).await.unwrap();
+    rig.clock.set(at(DAY_SECS));
+    device.enrol(&rig, &rig.sign_in("cat").await).await.unwrap();
+    let rejected = device.approve(&rig, &rig.sign_in("cat").await, request, async || {}).await.unwrap_err();
+    assert!(rejected.message().contains("both bob and cat"), "{rejected:?}");
+
+    let approved = rig.decide(&rig.sign_in("dan").await, request, APPROVED).await.unwrap();
+    assert_eq!(approved.status(), "APPROVED");
+    let proof = serde_json::to_string(&rig.desk.prove(&admin, request, true).await.unwrap()).unwrap();
+    verify(&proof, &Trusted::default()).unwrap();
 }

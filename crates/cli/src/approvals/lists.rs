@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::review::{Reviews, View};
 use super::{Listener, Page, data_of, show, templates, told};
+use crate::terminal::args::parse_time;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -139,9 +140,4 @@ async fn export(context: &Context, listener: &Listener, call: &Call) -> Outcome 
         }
     }
     Ok(Exit::Done)
-}
-
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let parsed = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
-    parsed.map_err(|_| "expected 2026-08-31 or 2026-08-31T08:00:00Z")
 }

@@ -92,7 +92,7 @@ fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), Failure
     // A table would shorten names and actions to fit the terminal.
     for step in steps {
         let away = step.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
-        let passkey = step.passkey.map(|key| format!(", and by the passkey {key}")).unwrap_or_default();
+        let passkey = step.passkey.map(|key| format!(", passkey {key}")).unwrap_or_default();
         let line = format!(
             "{}  {}  {}{away}: {} (signed by {}{passkey})",
             step.number, step.at, step.actor, step.told, step.signed_by

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use bowline_types::{StoreId, TenantId};
+use bowline_types::{StoreId, TenantId, Timestamp};
 use clap::Args;
 use reqwest::Url;
 
@@ -60,6 +60,12 @@ pub(crate) struct StreamArgs {
     /// The stream's store
     #[arg(long, value_name = "UUID")]
     pub(crate) store: Option<StoreId>,
+}
+
+/// A moment, or a date at midnight UTC.
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let parsed = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
+    parsed.map_err(|_| "expected 2026-08-31 or 2026-08-31T08:00:00Z")
 }
 
 pub(crate) fn parse_url(text: &str) -> Result<Url, String> {

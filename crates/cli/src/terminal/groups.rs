@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "export",
         ],
     ),
-    ("Proof", &["prove", "verify", "commitments", "checkpoints", "witness", "anchors"]),
+    ("Proof", &["prove", "audit", "verify", "commitments", "checkpoints", "witness", "anchors"]),
     ("Trigger and approval", &["triggers", "endpoints", "deliveries", "queue", "approvals"]),
     ("Blockchain", &["chain", "accumulate-simulator", "chains", "indexer", "census", "casper"]),
     ("Agent", &["agent", "message", "cluster"]),

@@ -118,6 +118,13 @@ pub(crate) fn table<const N: usize>(
     raw(render(Some(header), rows).as_bytes())
 }
 
+/// Formats rows with all of their columns, whatever the format of the process.
+pub(crate) fn wide_table(header: &[String], rows: Vec<Vec<String>>) -> String {
+    let header = header.iter().map(|name| shown(&name.to_uppercase(), CELL_CHARS_MAX)).collect();
+    let rows = rows.into_iter().map(|row| row.iter().map(|cell| shown(cell, CELL_CHARS_MAX)).collect());
+    render(Some(header), rows.collect())
+}
+
 /// Prints names with their values, one a line.
 pub(crate) fn fields<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> Result<(), Failure> {
     let rows = pairs.into_iter().map(|(name, value)| safe([name.to_owned(), value]));

@@ -69,6 +69,12 @@ fn print(bundle: &VerifiedBundle, report: &Report) -> Result<(), Failure> {
             format!("the request `{}` is {} with the data {}", request.title, request.status(), request.data);
         output::line(&output::shown(&line, usize::MAX))?;
     }
+    for call in bundle.calls() {
+        output::line(&output::shown(&call.sentence(), usize::MAX))?;
+        if !call.decisions.is_empty() {
+            output::line(&format!("    {}", output::shown(&call.decisions_text(), usize::MAX)))?;
+        }
+    }
     output::fields([
         ("organization", manifest.tenant_id.to_string()),
         ("made at", manifest.created_at.to_string()),

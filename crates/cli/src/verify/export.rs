@@ -7,9 +7,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use bowline_types::AgentId;
 use bowline_verify::export::{LISTED_MAX, VerifiedExport};
-use bowline_verify::{AgentKey, Error, Policy, Report};
+use bowline_verify::{Error, Policy, Report};
 use bowline_ves::{AgentPublicKey, ExportReport};
 use clap::Args;
 use serde_json::json;
@@ -37,22 +36,8 @@ pub(crate) struct Options {
     /// Do not trust the successors of --sequencer-key, for example after it has leaked
     #[arg(long, requires = "sequencer_key")]
     no_successions: bool,
-    /// A trusted agent key; may be repeated
-    #[arg(long, value_name = "AGENT:KEYID:HEX", value_parser = parse_agent_key)]
-    agent_key: Vec<AgentKey>,
     #[command(flatten)]
     requirements: Requirements,
-}
-
-fn parse_agent_key(text: &str) -> Result<AgentKey, String> {
-    let mut parts = text.splitn(3, ':');
-    let (Some(agent), Some(key_id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
-        return Err("expected AGENT:KEYID:HEX".to_owned());
-    };
-    let agent = agent.parse::<AgentId>().map_err(|error| error.to_string())?;
-    let key_id = key_id.parse().map_err(|_| format!("`{key_id}` is not a key id"))?;
-    let key = AgentPublicKey::parse_hex(key).map_err(|error| error.to_string())?;
-    Ok(AgentKey::new(agent, key_id, key))
 }
 
 impl Options {
@@ -63,14 +48,14 @@ impl Options {
 
     pub(crate) fn policy(&self) -> Policy {
         let mut policy = self.requirements.policy(self.sequencer_key.clone());
-        (policy.no_successions, policy.agent_keys) = (self.no_successions, self.agent_key.clone());
+        policy.no_successions = self.no_successions;
         policy
     }
 }
 
 pub(super) fn run(context: &Context, options: &Options) -> Outcome {
     let (export, report) = check(context, &options.file, &options.policy())?;
-    report::print(context, &report, "--sequencer-key", || print(&export))
+    report::print(context, &report, "--sequencer-key", || print(&export, &report))
 }
 
 /// Verifies the whole file; a fault is the failure.
@@ -121,7 +106,7 @@ pub(crate) fn check(
     Ok((export, report))
 }
 
-fn print(export: &VerifiedExport) -> Result<(), Failure> {
+fn print(export: &VerifiedExport, verified: &Report) -> Result<(), Failure> {
     let VerifiedExport { summary: report, lists } = export;
     let (events, erased) = (report.event_count, export.erased_count());
     let hashes = match erased {
@@ -155,8 +140,8 @@ fn print(export: &VerifiedExport) -> Result<(), Failure> {
         ("corrections", corrections),
         ("last state root", state_root),
         ("not committed", output::counted(open, "event", "events")),
-        ("head at export", report.head_sequence.to_string()),
-        ("not proven", unproven(report)),
+        ("head at export", format!("{}, according to the node", report.head_sequence)),
+        ("unsigned members", unproven(report)),
         ("content hash", report.content_hash.to_string()),
         (
             "agent keys",
@@ -187,6 +172,7 @@ fn print(export: &VerifiedExport) -> Result<(), Failure> {
             corrected.batch_id, corrected.sequence_start, corrected.sequence_end, corrected.corrected_by
         ))?;
     }
+    report::print_unproven(verified)?;
     output::line(if report.corrected.is_empty() {
         "the export is valid"
     } else {
@@ -198,8 +184,7 @@ fn print(export: &VerifiedExport) -> Result<(), Failure> {
 fn unproven(report: &ExportReport) -> String {
     let counted = report.unproven.iter().map(|(name, count)| format!("{name} ({count})"));
     match report.unproven.is_empty() {
-        true => "that the operator has signed no other history; only a monitor of the stream shows that"
-            .to_owned(),
+        true => "none".to_owned(),
         false => counted.collect::<Vec<_>>().join(", "),
     }
 }
@@ -226,21 +211,5 @@ fn remedy(error: &Error, policy: &Policy) -> &'static str {
         _ => {
             "verify a fresh copy from the source, because saving with another character set also alters content; if that fails too, the source is not to be trusted"
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_agents_key_has_three_parts() {
-        let agent = "64527dd3-a654-4410-9327-e58a1492ce77";
-        let key = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
-        let AgentKey { agent_id: id, key_id, public_key: parsed, .. } =
-            parse_agent_key(&format!("{agent}:3:0x{key}")).unwrap();
-        assert_eq!((id.to_string().as_str(), key_id, parsed.to_string().as_str()), (agent, 3, key));
-        assert_eq!(parse_agent_key(agent).unwrap_err(), "expected AGENT:KEYID:HEX");
-        assert!(parse_agent_key(&format!("{agent}:x:{key}")).unwrap_err().contains("key id"));
     }
 }

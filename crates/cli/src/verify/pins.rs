@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use bowline_verify::Policy;
 use bowline_ves::{AgentPublicKey, KeySuccession, follow_successions};
 use serde::Deserialize;
 
@@ -17,16 +18,47 @@ struct PublishedKeys {
     key_successions: Vec<KeySuccession>,
 }
 
+/// Pinned keys, each with the successors that it vouches for.
+pub(crate) struct SequencerKeys(Vec<KeyLineage>);
+
+struct KeyLineage {
+    pinned: AgentPublicKey,
+    successors: Vec<AgentPublicKey>,
+}
+
+impl SequencerKeys {
+    pub(crate) fn add_to(&self, policy: &mut Policy) {
+        // All pins come first, so that a pinned successor is reported as a pin.
+        policy.sequencer_keys.extend(self.0.iter().map(|lineage| lineage.pinned));
+        for lineage in &self.0 {
+            for successor in &lineage.successors {
+                policy.trust_successor(lineage.pinned, *successor);
+            }
+        }
+    }
+}
+
+impl From<Vec<AgentPublicKey>> for SequencerKeys {
+    fn from(keys: Vec<AgentPublicKey>) -> Self {
+        Self(keys.into_iter().map(|pinned| KeyLineage { pinned, successors: Vec::new() }).collect())
+    }
+}
+
 /// The pinned keys, and the successors that the file proves.
 pub(crate) fn trusted_keys(
     pinned: &[AgentPublicKey],
     successions: Option<&Path>,
-) -> Result<Vec<AgentPublicKey>, Failure> {
-    let Some(path) = successions else { return Ok(pinned.to_vec()) };
+) -> Result<SequencerKeys, Failure> {
+    let mut keys = SequencerKeys::from(pinned.to_vec());
+    let Some(path) = successions else { return Ok(keys) };
     let published: PublishedKeys = serde_json::from_str(&super::read_document(path)?).map_err(|error| {
         Failure::usage(format!("{}: {error}", path.display()))
             .next("create it with `bowline keys sequencer --output json`")
     })?;
-    follow_successions(pinned, &published.key_successions)
-        .map_err(|error| Failure::no(format!("{}: {error}", path.display())))
+    for lineage in &mut keys.0 {
+        lineage.successors = follow_successions(&[lineage.pinned], &published.key_successions)
+            .map_err(|error| Failure::no(format!("{}: {error}", path.display())))?;
+        lineage.successors.retain(|key| *key != lineage.pinned);
+    }
+    Ok(keys)
 }

@@ -2,12 +2,13 @@
 //!
 //! The verdict, warnings and unproven claims come from `bowline-verify`. This file only prints them.
 
-use bowline_types::TenantId;
-use bowline_verify::{Policy, Report, Verdict, WitnessPolicy};
-use bowline_ves::AgentPublicKey;
+use bowline_types::{AgentId, TenantId};
+use bowline_verify::{AgentKey, PasskeyOwner, Policy, Report, Verdict, WitnessPolicy};
+use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::pins::SequencerKeys;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -21,12 +22,47 @@ pub(crate) struct Requirements {
     /// Fail unless the file belongs to this organization (tenant)
     #[arg(long, value_name = "ID")]
     organization: Option<TenantId>,
-    /// Fail unless one of these passkeys signed each decision of an approval proof or bundle; may be repeated
-    #[arg(long, value_name = "FINGERPRINT", value_parser = bowline_ves::Hash::parse_hex)]
-    passkey: Vec<bowline_ves::Hash>,
+    /// Fail unless every event of this author is signed with a key that is given for them; may be repeated
+    #[arg(long, value_name = "AGENT:KEYID:HEX", value_parser = parse_agent_key)]
+    agent_key: Vec<AgentKey>,
+    /// Fail unless one of these passkeys signed each decision; NAME pins it for that person (name or ID); may be repeated
+    #[arg(long, value_name = "[NAME=]FINGERPRINT", value_parser = parse_passkey)]
+    passkey: Vec<PasskeyPin>,
+    /// Fail unless the file proves each call's rule, request and any approval that the rule needs
+    #[arg(long)]
+    proven_calls: bool,
     /// Fail unless the file has a checkpoint of this policy's log, with its quorum of witnesses
     #[arg(long, value_name = "FILE", value_parser = read_witness_policy)]
     policy: Option<WitnessPolicy>,
+}
+
+/// A value of `--passkey`.
+#[derive(Debug, Clone)]
+struct PasskeyPin {
+    name: Option<String>,
+    fingerprint: Hash,
+}
+
+fn parse_agent_key(text: &str) -> Result<AgentKey, String> {
+    let mut parts = text.splitn(3, ':');
+    let (Some(agent), Some(key_id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
+        return Err("expected AGENT:KEYID:HEX".to_owned());
+    };
+    let agent = agent.parse::<AgentId>().map_err(|error| error.to_string())?;
+    let key_id = key_id.parse().map_err(|_| format!("`{key_id}` is not a key id"))?;
+    let key = AgentPublicKey::parse_hex(key).map_err(|error| error.to_string())?;
+    Ok(AgentKey::new(agent, key_id, key))
+}
+
+fn parse_passkey(text: &str) -> Result<PasskeyPin, String> {
+    // A name can contain `=`, and a fingerprint cannot.
+    let (name, fingerprint) = match text.rsplit_once('=') {
+        Some(("", _)) => return Err("expected a name before `=`".to_owned()),
+        Some((name, fingerprint)) => (Some(name.to_owned()), fingerprint),
+        None => (None, text),
+    };
+    let fingerprint = Hash::parse_hex(fingerprint).map_err(|error| error.to_string())?;
+    Ok(PasskeyPin { name, fingerprint })
 }
 
 fn read_witness_policy(path: &str) -> Result<WitnessPolicy, String> {
@@ -35,11 +71,19 @@ fn read_witness_policy(path: &str) -> Result<WitnessPolicy, String> {
 }
 
 impl Requirements {
-    pub(crate) fn policy(&self, sequencer_keys: Vec<AgentPublicKey>) -> Policy {
+    pub(crate) fn policy(&self, sequencer_keys: impl Into<SequencerKeys>) -> Policy {
         let mut policy = Policy::default();
-        (policy.sequencer_keys, policy.strict, policy.tenant_id) =
-            (sequencer_keys, self.strict, self.organization);
-        policy.passkeys.clone_from(&self.passkey);
+        sequencer_keys.into().add_to(&mut policy);
+        policy.strict = self.strict;
+        policy.tenant_id = self.organization;
+        policy.proven_calls = self.proven_calls;
+        policy.agent_keys.clone_from(&self.agent_key);
+        for pin in &self.passkey {
+            match &pin.name {
+                Some(name) => policy.passkey_owners.push(PasskeyOwner::new(name, pin.fingerprint)),
+                None => policy.passkeys.push(pin.fingerprint),
+            }
+        }
         policy.witness_policy.clone_from(&self.policy);
         policy
     }
@@ -62,19 +106,31 @@ pub(crate) fn print(
 
 /// These come first, and on standard output, so that a saved report has them.
 pub(crate) fn print_caveats(context: &Context, report: &Report, pin: &str) -> Result<(), Failure> {
-    if report.verdict == Verdict::Unpinned && !context.is_json() {
-        output::line(&format!(
+    if context.is_json() {
+        warnings(report).for_each(|warning| output::talk(&warning));
+        return Ok(());
+    }
+    caveats(report, pin).iter().try_for_each(|line| output::line(line))
+}
+
+/// Whether anything is pinned, the warnings, and what each pin proved.
+pub(crate) fn caveats(report: &Report, pin: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    if report.verdict == Verdict::Unpinned {
+        lines.push(format!(
             "NOT PINNED: anyone could have made this file; pass a value that you trust with {pin}"
-        ))?;
+        ));
     }
-    for warning in &report.warnings {
-        let warning = format!("warning: {}", output::shown(warning, usize::MAX));
-        match context.is_json() {
-            true => output::talk(&warning),
-            false => output::line(&warning)?,
-        }
+    lines.extend(warnings(report));
+    for pin in &report.pins {
+        let label = if pin.matched { "pin" } else { "UNUSED PIN" };
+        lines.push(format!("{label}: {}", output::shown(&pin.text, usize::MAX)));
     }
-    Ok(())
+    lines
+}
+
+fn warnings(report: &Report) -> impl Iterator<Item = String> {
+    report.warnings.iter().map(|warning| format!("warning: {}", output::shown(warning, usize::MAX)))
 }
 
 fn print_checkpoint(report: &Report) -> Result<(), Failure> {
@@ -87,7 +143,11 @@ fn print_checkpoint(report: &Report) -> Result<(), Failure> {
         .collect();
     let cosigned = match names.is_empty() {
         true => "no witness was checked (see --policy)".to_owned(),
-        false => format!("cosigned by {}", names.join(", ")),
+        false => format!(
+            "cosigned by {}, last at {}",
+            names.join(", "),
+            checkpoint["witnessed_at"].as_str().unwrap_or("-")
+        ),
     };
     let origin = checkpoint["origin"].as_str().unwrap_or_default();
     output::line(&output::shown(
@@ -106,7 +166,34 @@ pub(crate) fn to_json(report: &Report) -> Value {
     json["verdict"] = json!(report.verdict);
     json["tenant_id"] = json!(report.tenant_id);
     json["keys"] = json!(report.keys);
+    json["pins"] = json!(report.pins);
     json["warnings"] = json!(report.warnings);
     json["unproven_claims"] = json!(report.unproven);
     json
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agents_key_has_three_parts() {
+        let agent = "64527dd3-a654-4410-9327-e58a1492ce77";
+        let key = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
+        let AgentKey { agent_id: id, key_id, public_key: parsed, .. } =
+            parse_agent_key(&format!("{agent}:3:0x{key}")).unwrap();
+        assert_eq!((id.to_string().as_str(), key_id, parsed.to_string().as_str()), (agent, 3, key));
+        assert_eq!(parse_agent_key(agent).unwrap_err(), "expected AGENT:KEYID:HEX");
+        assert!(parse_agent_key(&format!("{agent}:x:{key}")).unwrap_err().contains("key id"));
+    }
+
+    #[test]
+    fn a_passkey_pin_may_name_a_person() {
+        let fingerprint = "ab".repeat(32);
+        let name_of = |text: String| parse_passkey(&text).map(|pin| pin.name);
+        assert_eq!(name_of(fingerprint.clone()), Ok(None));
+        assert_eq!(name_of(format!("A=B Ltd={fingerprint}")), Ok(Some("A=B Ltd".to_owned())));
+        assert!(name_of(format!("={fingerprint}")).is_err());
+        assert!(name_of("Alice=".to_owned()).is_err());
+    }
 }

@@ -245,7 +245,7 @@ pub(crate) async fn verifiers_ask_for_an_upgrade(site: Arc<TestSite>) {
     let (version, newer_version) = (r#""version":"#, r#""added":0,"version":9"#);
     let (ves, newer_ves) = (r#""ves_version":1"#, r#""ves_version":3"#);
     for (command, file, marker, newer) in [
-        ("export", "export.ndjson", r#""bowline_export":1"#, r#""bowline_export":5"#),
+        ("export", "export.ndjson", r#""bowline_export":1"#, r#""bowline_export":6"#),
         ("export", "export.ndjson", version, newer_version),
         ("export", "export.ndjson", ves, newer_ves),
         ("export", "export.ndjson", r#"1,"tree_depth""#, r#"2,"tree_depth""#),

@@ -3,15 +3,16 @@
 //! A page is read when the client has taken the one before it, so an export of any size costs one page of memory. If the
 //! store fails on the way the connection is cut, and a file without its last line does not verify.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bowline_http::{AnswerSource, ApiError, Params, Piece, Reader};
-use bowline_line::export::Export;
-use bowline_line::{CheckpointError, CheckpointKind};
-use bowline_store::{ChainQuery, Engine, Permission, StoreError, archive};
+use bowline_line::export::{Export, ExportCheckpoint};
+use bowline_line::{CheckpointError, CheckpointKind, LaterErasures};
+use bowline_store::{ChainQuery, CommitmentRecord, Engine, Permission, StoreError, archive, erasures};
 use bowline_types::{BatchId, Code, StoreId, StreamId, TenantId};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -35,7 +36,7 @@ pub(super) struct ExportQuery {
     from: Option<u64>,
     /// The last sequence number; the head if absent.
     to: Option<u64>,
-    /// `signed` or `witnessed`: add a checkpoint, which makes the export version 4. The range must then consist of whole
+    /// `signed` or `witnessed`: add a checkpoint, which makes the export version 4 or 5. The range must then consist of whole
     /// commitments, and ends with the last committed event by default.
     #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
     checkpoint: Option<CheckpointKind>,
@@ -73,15 +74,62 @@ pub(super) async fn export(
         [(header::CONTENT_TYPE, "application/x-ndjson".to_owned()), (header::CONTENT_DISPOSITION, name)];
     let mut checkpoint = None;
     if let Some(kind) = query.checkpoint {
-        let unavailable = |error: CheckpointError| ApiError::told(error.into_response());
-        let log = api.line.checkpoints.log().map_err(unavailable)?;
-        let last = Box::pin(last_commitment(&api, stream, start, end)).await?;
-        let evidence = log.covering(&[last], kind).await.map_err(unavailable)?;
-        checkpoint = Some((log, evidence));
+        checkpoint = Some(Box::pin(checkpoint_of(&api, stream, start..=end, kind)).await?);
     }
+    // The stream may have grown by an erasure since its head was read.
+    let head = head.max(checkpoint.as_ref().and_then(|checkpoint| checkpoint.last_erasure).unwrap_or(0));
     let export =
         Box::pin(Export::begin_with(api.line.clone(), stream, start..=end, head, checkpoint)).await?;
     Ok((headers, reader.answer(ExportBody(Box::new(export))).await?).into_response())
+}
+
+/// A checkpoint that includes the range, and the erasures of its events.
+async fn checkpoint_of(
+    api: &Api,
+    stream: StreamId,
+    range: RangeInclusive<u64>,
+    kind: CheckpointKind,
+) -> Result<ExportCheckpoint, ApiError> {
+    let unavailable = |error: CheckpointError| ApiError::told(error.into_response());
+    let log = api.line.checkpoints.log().map_err(unavailable)?;
+    let mut commitments = vec![last_commitment(api, stream, *range.start(), *range.end()).await?];
+    let last_erasure = last_erasure(api, stream, range, kind).await?;
+    if let Some(number) = last_erasure
+        && let Some(record) = api.line.store.commitment_covering(stream, number).await?
+    {
+        commitments.push(last_correction(api, record).await?);
+    }
+    let evidence = log.covering(&commitments, kind).await.map_err(unavailable)?;
+    Ok(ExportCheckpoint { log, evidence, last_erasure })
+}
+
+/// The last committed erasure event that concerns the range and comes after it.
+async fn last_erasure(
+    api: &Api,
+    stream: StreamId,
+    range: RangeInclusive<u64>,
+    kind: CheckpointKind,
+) -> Result<Option<u64>, ApiError> {
+    if !erasures::any(&api.line.store.engine(), stream, range.clone()).await? {
+        return Ok(None);
+    }
+    let Some(head) = api.line.reader.head(stream).await? else { return Ok(None) };
+    let mut later = LaterErasures::new(stream, range, head.head);
+    let mut last = None;
+    while let Some(events) = later.next_page(&api.line).await? {
+        for number in events.iter().map(|event| event.receipt.sequence_number) {
+            if number <= head.committed {
+                last = Some(number);
+            } else if kind == CheckpointKind::Witnessed {
+                // Every witness policy would reject the file.
+                let message = format!(
+                    "no commitment covers event {number}, which erases a payload of the range; run `bowline commitments create`"
+                );
+                return Err(ApiError::new(Code::NotCommitted, message));
+            }
+        }
+    }
+    Ok(last)
 }
 
 /// The last commitment that an export of the range can contain. The log has all earlier ones before it.
@@ -102,11 +150,16 @@ async fn last_commitment(api: &Api, stream: StreamId, start: u64, end: u64) -> R
             format!("a checkpoint covers whole commitments; export events {from} to {to}"),
         ));
     }
-    let (mut last, mut corrections) =
-        (last, ChainQuery { stream, after: 0, corrections_only: true, limit: 1 });
+    last_correction(api, last).await
+}
+
+/// The stream's last correction after this commitment, or else the commitment.
+async fn last_correction(api: &Api, mut last: CommitmentRecord) -> Result<BatchId, ApiError> {
+    let stream = last.commitment.stream;
+    let mut corrections = ChainQuery { stream, after: 0, corrections_only: true, limit: 1 };
     loop {
         corrections.after = last.chain.position;
-        let Some(correction) = store.chain(corrections).await?.pop() else {
+        let Some(correction) = api.line.store.chain(corrections).await?.pop() else {
             return Ok(last.commitment.batch_id);
         };
         last = correction;

@@ -3,18 +3,29 @@
 //! The workflow's rules have already checked each signature. A policy with pinned passkeys fails for a file from which the
 //! signatures, or the decisions themselves, were removed.
 
+use std::collections::BTreeMap;
+
+use bowline_types::{AgentId, Timestamp};
 use bowline_ves::{Hash, Receipt};
 use bowline_workflow::{Instance, Outcome, Record};
 
 use super::Proven;
-use crate::{Error, ErrorCode, Policy};
+use crate::pins::{Match, PinMatches};
+use crate::{Error, ErrorCode, PasskeyOwner, Policy};
 
 /// The passkeys of one approval's decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct PasskeyEvidence {
-    /// Who decided when, and with which passkey.
-    decisions: Vec<(String, Option<Hash>)>,
+    decisions: Vec<Decision>,
     pub(super) warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Decision {
+    actor_id: AgentId,
+    name: String,
+    at: Timestamp,
+    passkey: Option<Hash>,
 }
 
 impl PasskeyEvidence {
@@ -27,10 +38,12 @@ impl PasskeyEvidence {
     ) -> Result<(), String> {
         let name = &record.actor.name;
         if before.is_decision(record.actor.id, &record.action) {
-            self.decisions.push((
-                format!("{name} at {}", receipt.sequenced_at),
-                record.passkey.as_ref().and_then(|passkey| passkey.fingerprint()),
-            ));
+            self.decisions.push(Decision {
+                actor_id: record.actor.id,
+                name: name.clone(),
+                at: receipt.sequenced_at,
+                passkey: record.passkey.as_ref().and_then(|passkey| passkey.fingerprint()),
+            });
         }
         let Some(passkey) = &record.passkey else { return Ok(()) };
         if passkey.organization != receipt.stream.tenant_id {
@@ -50,25 +63,84 @@ impl PasskeyEvidence {
     }
 }
 
-/// Requires a pinned passkey for every decision, and a decision for every approval.
-pub(crate) fn enforce_pins(approvals: &[Proven], policy: &Policy) -> Result<(), Error> {
-    let violation = |problem: String| Err(Error::new(ErrorCode::PolicyViolated, problem));
-    if policy.passkeys.is_empty() {
-        return Ok(());
+impl PinMatches {
+    /// Applies [`Self::check_decisions`] to all approvals of a file, which must have one if passkeys are pinned.
+    pub(crate) fn check_passkeys(&mut self, approvals: &[Proven], policy: &Policy) -> Result<(), Error> {
+        if policy.pins_passkeys() && approvals.is_empty() {
+            return Err(violation("the file has no decision, so no pinned passkey signed it"));
+        }
+        approvals.iter().try_for_each(|approval| self.check_decisions(approval, policy))
     }
-    if approvals.is_empty() {
-        return violation("the file has no decision, so no pinned passkey signed it".to_owned());
-    }
-    for Proven { passkeys, instance, .. } in approvals {
-        let is_pinned = |key: &Option<Hash>| key.is_some_and(|key| policy.passkeys.contains(&key));
-        if let Some((name, _)) = passkeys.decisions.iter().find(|(_, key)| !is_pinned(key)) {
-            return violation(format!("the decision of {name} is not signed with a pinned passkey"));
+
+    /// If passkeys are pinned, requires one for every decision, and a decision for an approved request.
+    pub(crate) fn check_decisions(&mut self, approval: &Proven, policy: &Policy) -> Result<(), Error> {
+        if !policy.pins_passkeys() {
+            return Ok(());
+        }
+        let Proven { passkeys, instance, .. } = approval;
+        // Names are not unique, so the node could give a person a second account for their second passkey.
+        let mut accounts: BTreeMap<&str, AgentId> = BTreeMap::new();
+        for decision in &passkeys.decisions {
+            for owner in self.check_decision(decision, policy)? {
+                if *accounts.entry(&owner.name).or_insert(decision.actor_id) != decision.actor_id {
+                    return Err(violation(format!(
+                        "the passkeys that are pinned for {} decided as two people",
+                        owner.name
+                    )));
+                }
+            }
         }
         if instance.outcome() == Some(Outcome::Approved)
             && (passkeys.decisions.is_empty() || instance.is_escalated)
         {
-            return violation(format!("`{}` was approved without a person's decision", instance.title));
+            return Err(violation(format!("`{}` was approved without a person's decision", instance.title)));
+        }
+        Ok(())
+    }
+
+    /// Returns the pins that name both the decision's person and its passkey.
+    fn check_decision<'p>(
+        &mut self,
+        decision: &Decision,
+        policy: &'p Policy,
+    ) -> Result<Vec<&'p PasskeyOwner>, Error> {
+        let Decision { actor_id, name, at, passkey } = decision;
+        let rejected =
+            |problem: &str| violation(format!("the decision of {name} ({actor_id}) at {at} {problem}"));
+        let unpinned = || rejected("is not signed with a pinned passkey");
+        let passkey = passkey.ok_or_else(unpinned)?;
+        let owners = &policy.passkey_owners;
+        let matching: Vec<_> =
+            owners.iter().filter(|owner| owner.fingerprint == passkey && decision.is_of(owner)).collect();
+        if matching.is_empty() {
+            if let Some(owner) = owners.iter().find(|owner| owner.fingerprint == passkey) {
+                return Err(rejected(&format!("is signed with a passkey that is pinned for {}", owner.name)));
+            }
+            if owners.iter().any(|owner| decision.is_of(owner)) {
+                return Err(rejected("is not signed with a passkey that is pinned for that person"));
+            }
+            if !policy.passkeys.contains(&passkey) {
+                return Err(unpinned());
+            }
+        }
+        self.add(Match::Passkey(passkey));
+        for owner in &matching {
+            self.add(Match::PasskeyOwner(owner.name.clone(), passkey));
+        }
+        Ok(matching)
+    }
+}
+
+impl Decision {
+    /// A pin in the form of an ID matches only that ID, and never a person who was given it as a name.
+    fn is_of(&self, owner: &PasskeyOwner) -> bool {
+        match owner.name.parse::<AgentId>() {
+            Ok(id) => id == self.actor_id,
+            Err(_) => owner.name == self.name,
         }
     }
-    Ok(())
+}
+
+fn violation(problem: impl ToString) -> Error {
+    Error::new(ErrorCode::PolicyViolated, problem)
 }

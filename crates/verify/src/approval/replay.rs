@@ -5,13 +5,16 @@
 
 use bowline_records::names;
 use bowline_types::parse_foreign;
-use bowline_ves::{Envelope, Receipt};
-use bowline_workflow::{Actor, EventPosition, Instance, Method, Record};
+use bowline_ves::{AgentPublicKey, Envelope, Receipt};
+use bowline_workflow::key_owners::KeyOwners;
+use bowline_workflow::{EventPosition, Instance, Record};
 use uuid::Uuid;
 
 use super::passkeys::PasskeyEvidence;
+use super::signer::Signer;
 use super::{Proven, ProvenAction};
 use crate::report::position_of;
+use crate::times::TimeCheck;
 
 pub(crate) fn parse_record(envelope: &Envelope) -> Result<Record, String> {
     let text = envelope.payload.text();
@@ -19,17 +22,6 @@ pub(crate) fn parse_record(envelope: &Envelope) -> Result<Record, String> {
     match record.is_wholly_countersigned(text) {
         true => Ok(record),
         false => Err("it has a member that its passkey did not sign".to_owned()),
-    }
-}
-
-/// Who holds the key with which an actor signs.
-pub(crate) fn key_holder(actor: &Actor) -> String {
-    match actor.method {
-        Method::OwnKey => actor.name.clone(),
-        Method::Clock | Method::Node => "the node".to_owned(),
-        Method::Password | Method::Wallet | Method::OpenId | Method::Passkey | Method::ApiKey => {
-            format!("the node for {}", actor.name)
-        }
     }
 }
 
@@ -66,6 +58,11 @@ pub(crate) fn apply(
                 restores: Vec::new(),
                 checkpoint: None,
                 passkeys: PasskeyEvidence::default(),
+                key_owners: KeyOwners::default(),
+                signers: Vec::new(),
+                mislabelled: Vec::new(),
+                roots: Vec::new(),
+                times: TimeCheck::default(),
                 tenant_id,
                 sequencer_keys: Vec::new(),
                 instance,
@@ -85,13 +82,16 @@ pub(crate) fn apply(
             before
         }
     };
+    proven.key_owners.add(&record).map_err(|shared| shared.to_string())?;
     proven.positions.push(position_of(receipt));
+    let signer = Signer::of(&record);
     proven.steps.push(ProvenAction {
         number,
         at,
         told: record.action.told(Some(&proven.instance.definition)),
         roles: record.roles().clone(),
-        signed_by: key_holder(&record.actor),
+        signed_by: signer.describe(&[]),
+        key_holder: signer.key_holder(&[]),
         actor: record.actor.name,
         actor_id: record.actor.id,
         method: record.actor.method,
@@ -101,5 +101,20 @@ pub(crate) fn apply(
         on_behalf_of: record.on_behalf_of.map(|absent| absent.name),
         event_id: envelope.event_id,
     });
+    proven.signers.push(signer);
     Ok(proven)
+}
+
+impl Proven {
+    /// Credits the node with each signature that one of the sequencer's keys made. Call it after the last event.
+    pub(crate) fn attribute_signatures(&mut self, sequencer_keys: &[AgentPublicKey]) {
+        self.mislabelled.clear();
+        for (step, signer) in self.steps.iter_mut().zip(&self.signers) {
+            step.signed_by = signer.describe(sequencer_keys);
+            step.key_holder = signer.key_holder(sequencer_keys);
+            if signer.is_mislabelled(sequencer_keys) {
+                self.mislabelled.push(step.number);
+            }
+        }
+    }
 }

@@ -5,7 +5,6 @@
 use bowline_workflow::Method;
 use serde_json::{Value, json};
 
-use super::passkeys::enforce_pins;
 use super::{Proven, ProvenAction, UNPROVEN};
 use crate::report::{UNCHECKED_ANCHORS, UNSIGNED_ROOTS};
 use crate::{Error, Policy, Report};
@@ -42,7 +41,14 @@ impl Proven {
         report.details["roots_given"] = json!(!policy.roots.is_empty());
         report.details["unproven"] = json!(UNPROVEN);
         report.add_checkpoint(self.checkpoint.as_deref(), policy)?;
-        enforce_pins(std::slice::from_ref(self), policy)?;
+        report.add_times(&self.times, policy)?;
+        for root in &self.roots {
+            report.pin_matches.add_root(*root, policy);
+        }
+        for step in &self.steps {
+            report.pin_matches.check_author(step.actor_id, &step.key, policy)?;
+        }
+        report.pin_matches.check_passkeys(std::slice::from_ref(self), policy)?;
         report.meets_passkey_pins = true;
         report.add_restores(&self.restores);
         report.reject_lost_history()?.enforce(policy)
@@ -62,7 +68,17 @@ impl Proven {
             );
         }
         for step in &self.steps {
-            report.held_by(step.key, &step.signed_by);
+            report.held_by(step.key, &step.key_holder);
+            if self.mislabelled.contains(&step.number) {
+                report.warn(format!(
+                    "Request `{}`: event {} presents the sequencer's key as a key that only {} has.",
+                    instance.title, step.number, step.actor
+                ));
+                continue;
+            }
+            if step.method == Method::OwnKey {
+                report.not_proven("Unless a person's own key is pinned for their ID, only the node states that it is theirs.");
+            }
             if let Some(passkey) = step.passkey {
                 report.held_by(passkey, format!("a passkey of {}", step.actor));
                 report.found(

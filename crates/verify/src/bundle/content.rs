@@ -3,7 +3,7 @@
 //! An approval's outcome must match the replayed decisions and data, and a call's result must match its block. A signature
 //! of the node is not enough for either.
 
-mod calls;
+pub(super) mod calls;
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,6 @@ pub(super) struct ContentCheck {
     approvals: BTreeMap<Uuid, Proven>,
     /// By the position of the deciding step. The request may have been reopened before its outcome is listed.
     decisions: BTreeMap<usize, Decision>,
-    calls: calls::CallCheck,
 }
 
 struct Decision {
@@ -56,7 +55,6 @@ impl ContentCheck {
         envelope: &Envelope,
         receipt: &Receipt,
     ) -> Result<(), String> {
-        self.calls.check(position, listed.cause, envelope)?;
         match (envelope.stream.store_id, envelope.entity_type.as_str(), envelope.event_type.as_str()) {
             // Only the node's statement remains of an erased approval, and the step's summary says so.
             (names::APPROVALS_STORE, _, _) if envelope.payload.is_removed() => require(

@@ -21,7 +21,7 @@ pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
 /// The format of a bundle with a checkpoint, restore records, erased approvals, named actions' calls, clients' joined events or passkeys.
 pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
 
-/// The format of a bundle with a prepared request. An older verifier would report its call as not approved.
+/// The format of a bundle with a prepared request, a definition or an erasure proof. An older verifier would report its call as not approved.
 pub const PREPARED_FORMAT: &str = "bowline-proof-bundle/4";
 
 /// A story with everything that is needed to verify it offline.
@@ -29,7 +29,8 @@ pub const PREPARED_FORMAT: &str = "bowline-proof-bundle/4";
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls, joined events or a checkpoint.
+    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls, joined events or a checkpoint;
+    /// `/4` if it has definitions or erasure proofs.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]
@@ -40,10 +41,18 @@ pub struct Bundle {
     /// Each step's event with its receipt and inclusion proof, in the order of the manifest.
     #[schema(value_type = Vec<Object>)]
     pub events: Vec<ProvenEvent>,
+    /// The signed definitions of the actions that the steps call, in the order of the manifest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub definitions: Vec<ProvenEvent>,
     /// A checkpoint with an inclusion proof for each commitment, if one was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub checkpoint: Option<Box<RawValue>>,
+    /// For each erasure, the proof that the checkpoint includes its event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub erasure_proofs: Vec<Box<RawValue>>,
 }
 
 /// What the node states about a bundle.
@@ -62,6 +71,9 @@ pub struct Manifest {
     pub sequencer_keys: BTreeMap<u32, AgentPublicKey>,
     /// The steps, causes first.
     pub steps: Vec<ManifestStep>,
+    /// The definitions of the actions that the steps call. They have no cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub definitions: Vec<ManifestStep>,
     /// The commitments that cover the events.
     pub commitments: Vec<Box<RawValue>>,
     /// The commitments that were anchored on an EVM chain.

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use super::{UNPROVEN, VerifiedBundle};
 use crate::approval::Proven;
-use crate::approval::passkeys::enforce_pins;
 use crate::event::describe_erasure;
+use crate::pins::{Match, PinMatches};
 use crate::report::UNCHECKED_ANCHORS;
 use crate::{Error, Policy, Report};
 
 impl VerifiedBundle {
     pub fn report(&self, policy: &Policy) -> Result<Report, Error> {
-        let Self { manifest, sequencer_key, steps, approvals, commitments, restores, checkpoint } = self;
+        let Self { manifest, sequencer_key, steps, approvals, commitments, restores, .. } = self;
         if let Some(other) =
             commitments.iter().find(|commitment| !policy.allows_root(&commitment.merkle_root))
         {
@@ -40,7 +40,7 @@ impl VerifiedBundle {
             );
             report.found(format!("Step {number}: {}", step.summary), detail);
         }
-        report.positions.extend(steps.iter().map(|step| step.position));
+        report.positions.extend(steps.iter().chain(&self.definitions).map(|step| step.position));
         report.status = approvals.first().filter(|_| approvals.len() == 1).map(|only| only.instance.status());
         if let Some(cause) = steps
             .first()
@@ -74,10 +74,31 @@ impl VerifiedBundle {
             "anchors": manifest.anchors, "anchors_checked": false,
             "sequencer_key": sequencer_key, "sequencer_key_given": policy.is_pinned(), "unproven": UNPROVEN,
         });
-        report.add_checkpoint(checkpoint.as_ref(), policy)?;
-        enforce_pins(approvals, policy)?;
+        report.add_calls(&self.calls(), policy)?;
+        self.check_inclusion(&mut report, policy)?;
+        self.check_pins(&mut report.pin_matches, policy)?;
+        report.pin_matches.check_passkeys(approvals, policy)?;
         report.meets_passkey_pins = true;
         report.add_restores(restores);
         report.reject_lost_history()?.enforce(policy)
+    }
+
+    /// Enforces the pinned authors, and notes the pinned sequencer keys and roots.
+    pub(crate) fn check_pins(&self, matches: &mut PinMatches, policy: &Policy) -> Result<(), Error> {
+        let manifest = &self.manifest;
+        let steps = self.steps.iter().zip(&manifest.steps);
+        for (step, listed) in steps.chain(self.definitions.iter().zip(&manifest.definitions)) {
+            matches.check_author(step.envelope.source_agent_id, &listed.public_key, policy)?;
+            if let Some(erasure) = &step.erasure_event {
+                matches.check_signature(erasure, policy)?;
+            }
+            if let Some(key) = manifest.sequencer_keys.get(&step.key_version) {
+                matches.add(Match::SequencerKey(key.to_bytes()));
+            }
+        }
+        for commitment in &self.commitments {
+            matches.add_root(commitment.merkle_root, policy);
+        }
+        Ok(())
     }
 }

@@ -6,20 +6,26 @@
 use bowline_records::call::{CallDetails, PreparedRequest, RequestText, TextPart};
 use bowline_records::{CausedBy, Link, names};
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value, public_tenant};
-use bowline_ves::{Envelope, canonicalize};
-use bowline_workflow::Actor;
+use bowline_ves::{AgentPublicKey, Envelope, canonicalize};
+use bowline_workflow::Record;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::approval::replay::key_holder;
+use crate::approval::signer::Signer;
 
 /// Summarizes the events of a story in order, remembering the state names of the approvals that start in it.
 #[derive(Default)]
 pub struct Narrator {
     states: std::collections::HashMap<String, Value>,
+    sequencer_keys: Vec<AgentPublicKey>,
 }
 
 impl Narrator {
+    /// A narrator that credits the node with the signatures of these keys, whatever a record says.
+    pub(crate) fn with_sequencer_keys(sequencer_keys: Vec<AgentPublicKey>) -> Self {
+        Self { sequencer_keys, ..Self::default() }
+    }
+
     pub fn summarize(&mut self, envelope: &Envelope) -> String {
         let Envelope { event_type, entity_type, entity_id, source_agent_id, stream, .. } = envelope;
         let source = Some(envelope.payload.text())
@@ -47,6 +53,12 @@ impl Narrator {
             }
             (names::JOURNAL_STORE, kind) if kind.starts_with(names::ACTION_PREFIX) => {
                 call_step(kind, &payload, &via)
+            }
+            (names::JOURNAL_STORE, names::ACTION_DEFINED) => {
+                format!("The action `{}` was defined by {}", field("/action"), field("/change/by"))
+            }
+            (names::JOURNAL_STORE, names::ACTION_DELETED) => {
+                format!("The action `{}` was deleted by {}", field("/action"), field("/change/by"))
             }
             (names::JOURNAL_STORE, Link::JOIN_EVENT) => format!("The {via} added an event to the story"),
             (names::JOURNAL_STORE, names::STORY_CANCELLED) => {
@@ -109,7 +121,10 @@ impl Narrator {
             let (title, workflow) = (text(action.get("title")), text(action.pointer("/definition/name")));
             return format!("The request `{title}` was started in the workflow `{workflow}` by {actor}");
         }
-        let holder = Actor::deserialize(&record["actor"]).map_or(actor, |actor| key_holder(&actor));
+        let holder = match Record::deserialize(record) {
+            Ok(record) => Signer::of(&record).describe(&self.sequencer_keys),
+            Err(_) => format!("a key that the node attributes to {actor}"),
+        };
         let mut states = self.states.get(&envelope.entity_id).and_then(Value::as_array).into_iter().flatten();
         match states.find(|state| action["type"] == "transition" && state["id"] == action["toState"]) {
             Some(state) => format!("A decision for `{}` was signed by {holder}", text(state.get("name"))),
@@ -145,12 +160,8 @@ fn call_step(event_type: &str, payload: &Value, via: &str) -> String {
 /// What follows the arguments of a call that has a prepared request.
 fn request_sentences(request: &PreparedRequest) -> String {
     let PreparedRequest { operation, destination, unsent, .. } = request;
-    let mut sentences = match &request.content {
-        Some(content) => {
-            let target = content.url.as_ref().map_or_else(|| destination.clone(), request_text);
-            let body = content.body.as_ref().map(|body| format!(" with {}", request_text(body)));
-            format!(". Its request is {operation} {target}{}", body.unwrap_or_default())
-        }
+    let mut sentences = match request_line(request) {
+        Some(line) => format!(". Its request is {line}"),
         None => {
             format!(". Its request is {operation} {destination}; the rest is not recorded, and not proven")
         }
@@ -159,6 +170,14 @@ fn request_sentences(request: &PreparedRequest) -> String {
         sentences.push_str(&format!(". These arguments are not sent: {:.1000}", unsent.join(", ")));
     }
     sentences
+}
+
+/// A request's operation, target and body, if they were recorded.
+pub(crate) fn request_line(request: &PreparedRequest) -> Option<String> {
+    let content = request.content.as_ref()?;
+    let target = content.url.as_ref().map_or_else(|| request.destination.clone(), request_text);
+    let body = content.body.as_ref().map(|body| format!(" with {}", request_text(body)));
+    Some(format!("{} {target}{}", request.operation, body.unwrap_or_default()))
 }
 
 fn request_text(text: &RequestText) -> String {

@@ -3,6 +3,9 @@
 //! Genuine files come from the recorded releases, and forged ones from a sequencer that signs anything.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod audit_files;
+mod call_histories;
+mod call_operator;
 mod corpus;
 mod forger;
 mod limits;

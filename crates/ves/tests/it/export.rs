@@ -387,7 +387,7 @@ fn headers_ends_and_lines_of_another_kind_are_refused() {
     };
     let end = good.len() - 1;
     assert!(
-        changed(0, "\"bowline_export\":1", "\"bowline_export\":5").to_string().contains("format version 5")
+        changed(0, "\"bowline_export\":1", "\"bowline_export\":6").to_string().contains("format version 6")
     );
     assert!(matches!(changed(0, "\"event_count\":12", "\"event_count\":11"), ExportError::BadHeader { .. }));
     assert!(matches!(

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
+use crate::key_owners::KeyIdentity;
+
 /// COSE algorithm identifiers.
 const ES256: i32 = -7;
 const ED25519: i32 = -8;
@@ -112,6 +114,18 @@ impl Credential {
     /// The SHA-256 of the DER key, by which verifiers pin it.
     pub fn fingerprint(&self) -> Hash {
         Hash::new(Sha256::digest(decode("public key", &self.public_key).unwrap_or_default()).into())
+    }
+
+    /// The key itself. Unlike the fingerprint, it is the same for the compressed and the uncompressed form of an ES256 key.
+    pub fn identity(&self) -> KeyIdentity {
+        let der = decode("public key", &self.public_key).unwrap_or_default();
+        if let Some(key) = der.strip_prefix(&ED25519_PREFIX).and_then(|key| key.try_into().ok()) {
+            return KeyIdentity::Ed25519(key);
+        }
+        match p256::ecdsa::VerifyingKey::from_public_key_der(&der) {
+            Ok(key) => KeyIdentity::P256(key.to_sec1_point(true).as_bytes().to_vec()),
+            Err(_) => KeyIdentity::Rsa(self.fingerprint()),
+        }
     }
 
     fn verify(&self, message: &[u8], signature: &[u8]) -> Result<(), PasskeyError> {

@@ -1,174 +1,146 @@
-//! Checks that a call that needs approval was executed only after a person approved exactly its arguments.
+//! Finds the events of each call in a bundle, and replays them.
 //!
-//! The parent module replays the approval and compares its outcome with the decisions. This one ties that outcome to the call.
+//! The node chooses the order of a bundle's branches, so a call's outcomes are replayed in the order of the journal, after its
+//! approval. An outcome or effect that belongs to no call in the bundle is an error.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bowline_records::call::{Requested, approval_id, request_id, success_id};
+use bowline_records::call::approval_id;
 use bowline_records::{CausedBy, names};
-use bowline_types::{EventId, parse_foreign};
-use bowline_ves::{Envelope, Hash};
-use bowline_workflow::hash_of;
-use serde::Deserialize;
-use serde_json::Value;
-use uuid::Uuid;
+use bowline_ves::Envelope;
+use bowline_workflow::call::{Coverage, Violation};
 
-use crate::bundle::require;
+use crate::approval::Proven;
+use crate::bundle::{BundleError, Manifest, VerifiedStep};
+use crate::call::{Call, Definitions, is_outcome, is_request};
 
-/// The state of a call after each of its steps, by position.
-#[derive(Default)]
-pub(super) struct CallCheck(BTreeMap<usize, Progress>);
-
-#[derive(Clone, Copy)]
-struct Progress {
-    request_id: EventId,
-    /// The call's ID and the hash of its approval's data, unless the request was erased.
-    request: Option<(Uuid, Hash)>,
-    is_step_of_person: bool,
-    may_execute: bool,
+/// The calls of a bundle by the position of their request.
+struct Calls<'b> {
+    manifest: &'b Manifest,
+    steps: &'b [VerifiedStep],
+    calls: BTreeMap<usize, Call>,
+    /// The call to which a request, a step of its approval, or the signing of its transaction belongs.
+    owners: BTreeMap<usize, usize>,
 }
 
-#[derive(Deserialize)]
-struct Approved {
-    data: Value,
+/// Replays all calls. The steps have passed every other check.
+pub(in crate::bundle) fn replay(
+    manifest: &Manifest,
+    steps: &[VerifiedStep],
+    definitions: &Definitions,
+    approvals: &[Proven],
+) -> Result<Vec<Call>, BundleError> {
+    let mut calls = Calls { manifest, steps, calls: BTreeMap::new(), owners: BTreeMap::new() };
+    calls.begin_all(definitions)?;
+    let mut outcomes = Vec::new();
+    let mut effects = Vec::new();
+    for (position, step) in steps.iter().enumerate() {
+        if is_outcome(&step.envelope) {
+            outcomes.push(position);
+        } else if is_effect(&step.envelope) {
+            effects.push(position);
+        } else {
+            calls.apply_approval(position)?;
+        }
+    }
+    effects.into_iter().try_for_each(|position| calls.apply_effect(position))?;
+    outcomes.sort_by_key(|position| steps[*position].position.number);
+    outcomes.into_iter().try_for_each(|position| calls.apply_outcome(position))?;
+
+    let mut calls: Vec<Call> = calls.calls.into_values().collect();
+    for call in &mut calls {
+        let id = approval_id(call.report().event_id);
+        approvals
+            .iter()
+            .filter(|approval| approval.instance.id == id)
+            .for_each(|approval| call.add_decisions(approval));
+    }
+    Ok(calls)
 }
 
-impl CallCheck {
-    pub(super) fn check(
-        &mut self,
-        position: usize,
-        cause: Option<usize>,
-        envelope: &Envelope,
-    ) -> Result<(), String> {
-        let before = cause.and_then(|cause| self.0.get(&cause)).copied();
-        let after = match (envelope.stream.store_id, envelope.event_type.as_str(), before) {
-            (names::JOURNAL_STORE, names::ACTION_REQUESTED, _) => Progress::requested(envelope)?,
-            (names::APPROVALS_STORE, _, Some(call))
-                if envelope.entity_id == approval_id(call.request_id).to_string() =>
-            {
-                call.after_step(envelope)?
+impl Calls<'_> {
+    fn begin_all(&mut self, definitions: &Definitions) -> Result<(), BundleError> {
+        let mut seen = BTreeSet::new();
+        for (position, step) in self.steps.iter().enumerate().filter(|(_, step)| is_request(&step.envelope)) {
+            let invalid = |problem: String| self.manifest.step_error(position, problem);
+            if !seen.insert(step.envelope.event_id) {
+                return Err(invalid("the bundle has its call twice".to_owned()));
             }
-            (names::JOURNAL_STORE, names::ACTION_SUCCEEDED, _) => {
-                let is_own =
-                    |call: &Progress| call.request.is_none_or(|(id, _)| success_id(id) == envelope.event_id);
-                return require_permit(before.filter(is_own));
-            }
-            _ if CausedBy::of(envelope)
-                .and_then(|cause| cause.via)
-                .is_some_and(|via| via.kind == "action") =>
-            {
-                return require_permit(before);
-            }
-            _ => return Ok(()),
-        };
-        self.0.insert(position, after);
+            self.calls.insert(position, Call::begin(step.event(), definitions).map_err(invalid)?);
+            self.owners.insert(position, position);
+        }
         Ok(())
     }
-}
 
-fn require_permit(call: Option<Progress>) -> Result<(), String> {
-    require(
-        call.is_some_and(|call| call.may_execute),
-        "it executes a call that no person approved with these arguments",
-    )
-}
-
-impl Progress {
-    fn requested(envelope: &Envelope) -> Result<Self, String> {
-        let erased = Self {
-            request_id: envelope.event_id,
-            request: None,
-            is_step_of_person: false,
-            may_execute: true,
+    fn apply_approval(&mut self, position: usize) -> Result<(), BundleError> {
+        let envelope = &self.steps[position].envelope;
+        let Some((&request, _)) = self.calls.iter().find(|(_, call)| call.is_of_approval(envelope)) else {
+            return Ok(());
         };
-        if envelope.payload.is_removed() {
-            return Ok(erased);
+        if self.owner_of_cause(position) != Some(request) {
+            return Err(self
+                .manifest
+                .step_error(position, "it does not follow its call's request".to_owned()));
         }
-        let request: Requested =
-            parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())?;
-        require(request_id(request.call_id) == envelope.event_id, "its ID is not that of its call")?;
-        Ok(Self {
-            request: Some((request.call_id, hash_of(&request.approval_data()))),
-            may_execute: !request.requires_approval,
-            ..erased
-        })
+        self.owners.insert(position, request);
+        self.apply(position, |call| call.apply_approval(envelope))
     }
 
-    fn after_step(self, envelope: &Envelope) -> Result<Self, String> {
-        let mut may_execute = self.is_step_of_person
-            && envelope.entity_type == names::APPROVAL_OUTCOME
-            && envelope.event_type == "approval.approved";
-        if may_execute && let Some((_, expected)) = self.request {
-            let Approved { data } =
-                parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())?;
-            may_execute = hash_of(&data) == expected;
+    fn apply_effect(&mut self, position: usize) -> Result<(), BundleError> {
+        let envelope = &self.steps[position].envelope;
+        let owner = self.owner_of_cause(position);
+        if is_transaction_result(envelope) {
+            let cause = self.manifest.steps[position].cause.map(|cause| &self.steps[cause].envelope);
+            // A trigger or an agent can call a contract too.
+            if owner.is_none() || cause.is_none_or(|cause| cause.event_type != names::CONTRACT_SIGNED) {
+                return Ok(());
+            }
         }
-        Ok(Self {
-            is_step_of_person: envelope.source_agent_id != names::APPROVALS_SIGNER,
-            may_execute,
-            ..self
-        })
+        if envelope.event_type == names::CONTRACT_SIGNED {
+            self.owners.extend(owner.map(|request| (position, request)));
+        }
+        self.apply(position, |call| call.apply_effect(envelope))
+    }
+
+    fn apply_outcome(&mut self, position: usize) -> Result<(), BundleError> {
+        // A story has all effects of its subject, and of earlier steps only those that lead to it.
+        let is_complete =
+            self.owner_of_cause(position).is_some_and(|request| self.is_within_subject(request));
+        let coverage = if is_complete { Coverage::Complete } else { Coverage::Partial };
+        let event = self.steps[position].event();
+        self.apply(position, |call| call.apply_outcome(event, coverage))
+    }
+
+    /// Applies a step to the call of its cause.
+    fn apply(
+        &mut self,
+        position: usize,
+        change: impl FnOnce(&mut Call) -> Result<(), Violation>,
+    ) -> Result<(), BundleError> {
+        let call = self.owner_of_cause(position).and_then(|request| self.calls.get_mut(&request));
+        let applied = call.map_or(Err(Violation::Unapproved), change);
+        applied.map_err(|violation| self.manifest.step_error(position, violation.to_string()))
+    }
+
+    fn owner_of_cause(&self, position: usize) -> Option<usize> {
+        self.owners.get(&self.manifest.steps[position].cause?).copied()
+    }
+
+    fn is_within_subject(&self, position: usize) -> bool {
+        let steps = &self.manifest.steps;
+        let mut path = std::iter::successors(Some(position), |position| steps[*position].cause);
+        path.any(|position| steps[position].event_id == self.manifest.subject)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use bowline_types::{AgentId, StoreId, StreamId, TenantId};
-    use bowline_ves::{Draft, SecretKey, sign_envelope};
-    use serde_json::json;
+/// Whether a native action may have written the event for a call.
+fn is_effect(envelope: &Envelope) -> bool {
+    let via = CausedBy::of(envelope).and_then(|caused_by| caused_by.via);
+    via.is_some_and(|via| via.kind == "action") || is_transaction_result(envelope)
+}
 
-    use super::*;
-
-    const CALL: Uuid = Uuid::from_u128(7);
-
-    fn event(store: StoreId, event_id: EventId, event_type: &str, payload: Value) -> Envelope {
-        let draft = Draft {
-            stream: StreamId::new(TenantId::from_bytes([1; 16]), store),
-            event_id,
-            source_agent_id: AgentId::from_bytes([2; 16]),
-            agent_key_id: 1,
-            entity_type: names::APPROVAL_OUTCOME.to_owned(),
-            entity_id: approval_id(request_id(CALL)).to_string(),
-            event_type: event_type.to_owned(),
-            created_at: "2026-01-01T00:00:00Z".to_owned(),
-            payload: payload.to_string().into(),
-            command_id: None,
-            base_version: None,
-        };
-        sign_envelope(draft, &SecretKey::from_seed([3; 32])).unwrap()
-    }
-
-    /// Checks an approved call after one change to the approved data, and one to the steps.
-    fn is_valid(edit: fn(&mut Value), change: fn(&mut Vec<Envelope>)) -> bool {
-        let request = json!({
-            "call_id": CALL, "action": "refund", "definition": Hash::ZERO, "caller": "agent:a", "arguments": {"amount": 5}, "requires_approval": true,
-        });
-        let (mut data, other) =
-            (Requested::deserialize(&request).unwrap().approval_data(), EventId::new(CALL));
-        edit(&mut data);
-        let mut steps = vec![
-            event(names::JOURNAL_STORE, request_id(CALL), names::ACTION_REQUESTED, request),
-            event(names::APPROVALS_STORE, other, "approval.transition", json!({})),
-            event(names::APPROVALS_STORE, other, "approval.approved", json!({ "data": data })),
-            event(names::JOURNAL_STORE, success_id(CALL), names::ACTION_SUCCEEDED, json!({})),
-        ];
-        change(&mut steps);
-        let mut check = CallCheck::default();
-        steps
-            .iter()
-            .enumerate()
-            .all(|(position, step)| check.check(position, position.checked_sub(1), step).is_ok())
-    }
-
-    #[test]
-    fn a_dishonest_node_cannot_prove_an_unapproved_call() {
-        assert!(is_valid(|_| {}, |_| {}));
-        assert!(!is_valid(|data| data["amount"] = json!(1), |_| {}));
-        assert!(!is_valid(|data| data["_call"]["definition"] = json!(Hash::new([1; 32])), |_| {}));
-        assert!(!is_valid(|data| data["_call"]["id"] = json!(Uuid::nil()), |_| {}));
-        assert!(!is_valid(|_| {}, |steps| drop(steps.drain(1..3))));
-        assert!(!is_valid(|_| {}, |steps| steps[1].source_agent_id = names::APPROVALS_SIGNER));
-        assert!(!is_valid(|_| {}, |steps| steps[2].event_type = "approval.rejected".to_owned()));
-        assert!(!is_valid(|_| {}, |steps| steps[3].event_id = success_id(Uuid::nil())));
-    }
+fn is_transaction_result(envelope: &Envelope) -> bool {
+    envelope.stream.store_id == names::JOURNAL_STORE
+        && [names::CONTRACT_CALLED, names::CONTRACT_FAILED].contains(&envelope.event_type.as_str())
+        && CausedBy::of(envelope).is_some_and(|caused_by| caused_by.via.is_none())
 }

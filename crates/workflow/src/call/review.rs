@@ -1,17 +1,16 @@
 //! The workflow that `approval: {role: …}` stands for in a named action: one review, which approves or rejects.
 //!
 //! It is never published, so nobody can edit it or start other requests under it. Each request carries it in its first event, as
-//! every request carries its workflow.
+//! every request carries its workflow. The verifier compares that copy with this function's result, so the result never changes.
 
-use bowline_causation::calls::Review;
 use uuid::Uuid;
 
+use crate::MACHINE;
 use crate::definition::{Definition, Outcome, State, Transition};
-use crate::people::MACHINE;
 use crate::record::Roles;
 
 /// The workflow ID of its requests. No published workflow has it.
-pub(super) const WORKFLOW_ID: Uuid = Uuid::nil();
+pub const REVIEW_WORKFLOW_ID: Uuid = Uuid::nil();
 
 const DRAFT: u8 = 0;
 const REVIEW: u8 = 1;
@@ -19,27 +18,28 @@ const APPROVED: u8 = 10;
 const REJECTED: u8 = 11;
 const EXPIRED: u8 = 12;
 
-pub(super) fn workflow(review: &Review) -> Definition {
+/// The review by `quorum` people of a role.
+pub fn review_workflow(role: &str, quorum: u32, expiry_hours: Option<u32>) -> Definition {
     let mut states = vec![
         State { is_initial: true, ..state(DRAFT, "Draft") },
         State {
-            escalate_to: review.expiry_hours.map(|_| EXPIRED),
-            escalation_hours: review.expiry_hours,
+            escalate_to: expiry_hours.map(|_| EXPIRED),
+            escalation_hours: expiry_hours,
             ..state(REVIEW, "Review")
         },
         final_state(APPROVED, "Approved", Outcome::Approved),
         final_state(REJECTED, "Rejected", Outcome::Rejected),
     ];
-    if review.expiry_hours.is_some() {
+    if expiry_hours.is_some() {
         states.push(final_state(EXPIRED, "Expired", Outcome::Expired));
     }
     let transitions = vec![
         Transition { from_state: DRAFT, ..decision("Submit", REVIEW, MACHINE) },
-        Transition { quorum: review.quorum, ..decision("Approve", APPROVED, &review.role) },
-        decision("Reject", REJECTED, &review.role),
+        Transition { quorum, ..decision("Approve", APPROVED, role) },
+        decision("Reject", REJECTED, role),
     ];
     let definition = Definition {
-        name: format!("Review by {}", review.role),
+        name: format!("Review by {role}"),
         description: String::new(),
         states,
         transitions,
@@ -96,8 +96,8 @@ mod tests {
     fn every_review_is_a_valid_workflow() {
         for quorum in [1, 3] {
             for expiry_hours in [None, Some(1), Some(24 * 365)] {
-                let review = Review { role: "FINANCE".to_owned(), quorum, expiry_hours };
-                assert_eq!(workflow(&review).problems(), [], "{review:?}");
+                let review = review_workflow("FINANCE", quorum, expiry_hours);
+                assert_eq!(review.problems(), [], "{quorum} {expiry_hours:?}");
             }
         }
     }

@@ -1,0 +1,193 @@
+//! Writes the lines that precede a call's first event in an audit file: its definition, its approval, and its number of outcomes.
+//!
+//! That number lets the verifier forget a call after its last outcome. This writer does the same, so both keep only the calls
+//! that are in progress at one point of the journal.
+
+use std::collections::{HashMap, HashSet};
+
+use bowline_causation::call::approval_id;
+use bowline_causation::{CausedBy, Journal, names};
+use bowline_http::ApiError;
+use bowline_line::CheckpointKind;
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::{StreamId, TenantId};
+use bowline_verify::audit::{EvidenceLine, event_of_line};
+use bowline_verify::call::{definition_entity, is_outcome, is_request, requested};
+use bowline_ves::Envelope;
+use serde_json::value::RawValue;
+
+use super::range::AuditRange;
+use crate::definitions;
+use crate::prove::{Extent, assemble};
+use crate::story::Story;
+
+const PAGE_EVENTS: usize = 100;
+
+type Steps = Vec<(StoredEvent, Option<usize>)>;
+
+pub(super) struct EvidenceWriter {
+    journal: Journal,
+    tenant_id: TenantId,
+    range: AuditRange,
+    may_commit: bool,
+    checkpoint: Option<CheckpointKind>,
+    /// The earliest number of each definition that the file has so far, by its entity.
+    definitions: HashMap<String, u64>,
+    /// The outcomes that have been announced and not written yet.
+    announced: HashSet<u64>,
+}
+
+impl EvidenceWriter {
+    pub(super) fn new(
+        journal: Journal,
+        tenant_id: TenantId,
+        range: AuditRange,
+        may_commit: bool,
+        checkpoint: Option<CheckpointKind>,
+    ) -> Self {
+        Self {
+            journal,
+            tenant_id,
+            range,
+            may_commit,
+            checkpoint,
+            definitions: HashMap::new(),
+            announced: HashSet::new(),
+        }
+    }
+
+    /// The lines that must precede a line of the export.
+    pub(super) async fn before(&mut self, line: &[u8]) -> Result<Vec<u8>, ApiError> {
+        let Some((envelope, receipt)) = event_of_line(line).map_err(StoreError::damaged)? else {
+            return Ok(Vec::new());
+        };
+        let number = receipt.sequence_number;
+        if envelope.event_type == names::ACTION_DEFINED {
+            self.definitions.entry(envelope.entity_id).or_insert(number);
+        } else if is_request(&envelope) {
+            return self.call_lines(&envelope, number).await;
+        } else if is_outcome(&envelope) && !self.announced.remove(&number) {
+            let request = self.request_of(&envelope).await?;
+            let lines = self.call_lines(&request.envelope, request.receipt.sequence_number).await?;
+            if !self.announced.remove(&number) {
+                return Err(
+                    StoreError::damaged(format!("event {number} of the journal belongs to no call")).into()
+                );
+            }
+            return Ok(lines);
+        }
+        Ok(Vec::new())
+    }
+
+    async fn call_lines(&mut self, request: &Envelope, number: u64) -> Result<Vec<u8>, ApiError> {
+        let mut lines = Vec::new();
+        let requested = requested(request).map_err(StoreError::damaged)?;
+        if let Some(requested) = requested.as_ref().filter(|requested| requested.details.is_some())
+            && self.definitions.get(&definition_entity(requested)).is_none_or(|known| *known > number)
+        {
+            let found = definitions::before(self.journal.line(), request.stream, number, requested).await?;
+            let found = found.ok_or_else(|| {
+                StoreError::damaged(format!("call {} has no definition", requested.call_id))
+            })?;
+            self.definitions.insert(definition_entity(requested), found.receipt.sequence_number);
+            push(&mut lines, &EvidenceLine::AuditDefinition(self.excerpt(vec![(found, None)]).await?));
+        }
+
+        let mut approval = Vec::new();
+        if requested.is_none_or(|requested| requested.requires_approval) {
+            approval = self.approval(request).await?;
+        }
+        // The request is the first step, and each event of the approval follows the one before it.
+        let mut causes = vec![(0, request.event_id)];
+        if let Some(end) = approval.last().filter(|last| last.envelope.entity_type == names::APPROVAL_OUTCOME)
+        {
+            causes.push((approval.len(), end.envelope.event_id));
+        }
+        let mut steps: Steps = approval.into_iter().zip((0..).map(Some)).collect();
+        let mut outcomes = 0;
+        for (position, cause) in causes {
+            let listed = self.entity(request.stream, names::CAUSE, cause.to_string(), self.range.end).await?;
+            for outcome in listed.into_iter().filter(|event| is_outcome(&event.envelope)) {
+                if outcome.receipt.sequence_number < self.range.start {
+                    steps.push((outcome, Some(position)));
+                } else {
+                    self.announced.insert(outcome.receipt.sequence_number);
+                    outcomes += 1;
+                }
+            }
+        }
+
+        let mut bundle = None;
+        if !steps.is_empty() || number < self.range.start {
+            steps.insert(0, (self.stored(request).await?, None));
+            bundle = Some(self.excerpt(steps).await?);
+        }
+        push(&mut lines, &EvidenceLine::AuditCall { outcomes, bundle });
+        Ok(lines)
+    }
+
+    /// The steps of a call's approval up to its first outcome, and that outcome.
+    async fn approval(&self, request: &Envelope) -> Result<Vec<StoredEvent>, StoreError> {
+        let stream = StreamId::new(self.tenant_id, names::APPROVALS_STORE);
+        let id = approval_id(request.event_id).to_string();
+        let last = self.range.approvals_end;
+        let end = self.entity(stream, names::APPROVAL_OUTCOME, id.clone(), last).await?.into_iter().next();
+        let last = end.as_ref().map_or(last, |end| end.receipt.sequence_number);
+        let mut events = self.entity(stream, names::APPROVAL, id, last).await?;
+        events.retain(|step| step.envelope.event_type != names::APPROVAL_ERASED);
+        // A comment can come between the deciding step and its announcement.
+        let deciding = end.as_ref().and_then(|end| CausedBy::of(&end.envelope)?.event);
+        if let Some(deciding) = deciding
+            && let Some(position) = events.iter().position(|step| step.envelope.event_id == deciding.event_id)
+        {
+            events.truncate(position + 1);
+        }
+        events.extend(end);
+        Ok(events)
+    }
+
+    /// The request of a call that began before the range.
+    async fn request_of(&self, outcome: &Envelope) -> Result<StoredEvent, StoreError> {
+        let path = self.journal.path_to(self.tenant_id, self.stored(outcome).await?).await?;
+        let request = path.into_iter().rfind(|cause| is_request(&cause.envelope));
+        request.ok_or_else(|| StoreError::damaged(format!("event {} has no request", outcome.event_id)))
+    }
+
+    async fn stored(&self, envelope: &Envelope) -> Result<StoredEvent, StoreError> {
+        let event = self.journal.get(self.tenant_id, envelope.event_id).await?;
+        event.ok_or_else(|| StoreError::damaged(format!("event {} is missing", envelope.event_id)))
+    }
+
+    /// All events of an entity up to the number `last`.
+    async fn entity(
+        &self,
+        stream: StreamId,
+        entity_type: &str,
+        entity_id: String,
+        last: u64,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let query = Journal::entity_query(stream, entity_type, entity_id, PAGE_EVENTS);
+        let mut events = Vec::new();
+        let mut next = Some(1);
+        while let Some(from) = next.filter(|from| *from <= last) {
+            let page =
+                self.journal.line().store.read(ReadQuery { from, to: Some(last), ..query.clone() }).await?;
+            events.extend(page.events);
+            next = page.next;
+        }
+        Ok(events)
+    }
+
+    async fn excerpt(&self, steps: Steps) -> Result<Box<RawValue>, ApiError> {
+        let subject = steps[0].0.envelope.event_id;
+        let story = Story { tenant_id: self.tenant_id, subject, steps, is_complete: true };
+        let assembled =
+            assemble(self.journal.line(), story, Extent::Excerpt, self.may_commit, self.checkpoint);
+        Ok(RawValue::from_string(Box::pin(assembled).await?).map_err(StoreError::damaged)?)
+    }
+}
+
+fn push(lines: &mut Vec<u8>, line: &EvidenceLine) {
+    lines.extend(line.to_json().into_bytes());
+    lines.push(b'\n');
+}

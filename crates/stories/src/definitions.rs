@@ -1,0 +1,56 @@
+//! Finds the signed definition under which a call was accepted.
+//!
+//! A call that a node of version 0.4.0 may have had to read has none.
+
+use bowline_causation::call::Requested;
+use bowline_causation::{Journal, names};
+use bowline_line::Handle;
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::StreamId;
+use bowline_verify::call::{definition_entity, is_request};
+
+/// A definition can have 128 KiB.
+const PAGE_DEFINITIONS: usize = 16;
+
+/// The definitions of the calls among these events, each once.
+pub(crate) async fn of_calls(line: &Handle, events: &[StoredEvent]) -> Result<Vec<StoredEvent>, StoreError> {
+    let mut definitions: Vec<StoredEvent> = Vec::new();
+    for event in
+        events.iter().filter(|event| is_request(&event.envelope) && !event.envelope.payload.is_removed())
+    {
+        let requested: Requested = Journal::payload(event)?;
+        if requested.details.is_none() {
+            continue;
+        }
+        let found = before(line, event.envelope.stream, event.receipt.sequence_number, &requested).await?;
+        let found = found
+            .ok_or_else(|| StoreError::damaged(format!("call {} has no definition", requested.call_id)))?;
+        if definitions.iter().all(|known| known.signing_hash != found.signing_hash) {
+            definitions.push(found);
+        }
+    }
+    Ok(definitions)
+}
+
+/// The last event before `number` with the definition that a request names. A change of callers keeps the hash.
+pub(crate) async fn before(
+    line: &Handle,
+    journal: StreamId,
+    number: u64,
+    requested: &Requested,
+) -> Result<Option<StoredEvent>, StoreError> {
+    let query = Journal::entity_query(
+        journal,
+        names::ACTION_DEFINITION,
+        definition_entity(requested),
+        PAGE_DEFINITIONS,
+    );
+    let mut last = None;
+    let mut next = Some(1);
+    while let Some(from) = next.filter(|from| *from < number) {
+        let mut page = line.store.read(ReadQuery { from, to: Some(number - 1), ..query.clone() }).await?;
+        last = page.events.pop().or(last);
+        next = page.next;
+    }
+    Ok(last)
+}

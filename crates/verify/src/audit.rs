@@ -1,0 +1,174 @@
+//! Verifies an audit file as it arrives: a contiguous range of an organization's journal, with the evidence of its calls.
+//!
+//! The range is verified as an export, so no event can be missing from it. Every request in it is a call, and every outcome must
+//! belong to one. The verifier keeps only the calls in progress, the definitions, and the ID of each call that has a bundle.
+#![doc(hidden)]
+
+mod calls;
+mod completeness;
+mod excerpt;
+mod filter;
+mod format;
+mod journal;
+mod report;
+
+use bowline_records::restore::RestoreRecord;
+use bowline_ves::NewerFormat;
+use serde::Deserialize;
+
+pub use self::completeness::Completeness;
+pub use self::filter::{ArgumentCondition, Filter};
+pub use self::format::{EvidenceLine, Header, Period, VERSION, event_of_line};
+use self::journal::JournalReplay;
+use crate::call::{CallReport, RuleChange};
+use crate::export::{ExportLines, LISTED_MAX};
+use crate::lines::Lines;
+use crate::{Error, Policy, Report};
+
+/// A verified audit file.
+#[derive(Debug)]
+pub struct VerifiedAudit {
+    /// The period that the file states.
+    pub period: Period,
+    /// The calls that were requested in the period, or that have an outcome in it.
+    pub call_count: u64,
+    /// Those that have not been handed out yet, in the order in which they ended.
+    pub calls: Vec<CallReport>,
+    /// The other calls in the file, which were verified too.
+    pub calls_outside_period: u64,
+    /// The changes of actions in the period.
+    pub rule_changes: Vec<RuleChange>,
+    /// The restores in and after the period. A later one can have removed calls of the period.
+    pub restores: Vec<RestoreRecord>,
+    /// Up to which point the list is complete, and on whose word.
+    pub completeness: Completeness,
+}
+
+/// Verifies one audit file, and hands out its calls as it goes. They are unverified until [`Self::finish`] has succeeded.
+pub struct AuditReader {
+    policy: Policy,
+    lines: Lines,
+    audit: AuditLines,
+}
+
+pub(crate) struct AuditLines {
+    line_count: u64,
+    /// The policy without the requirements that apply to the audit as a whole.
+    export_policy: Policy,
+    export: ExportLines,
+    /// Present after the header.
+    journal: Option<JournalReplay>,
+    /// The calls that it keeps for its caller.
+    listed_max: usize,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    bowline_audit: u64,
+}
+
+impl AuditReader {
+    pub fn new(policy: Policy) -> Self {
+        let audit = AuditLines { listed_max: usize::MAX, ..AuditLines::new(&policy) };
+        Self { policy, lines: Lines::default(), audit }
+    }
+
+    /// Adds bytes, and returns the period's calls that end in them.
+    pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<CallReport>, Error> {
+        self.lines.push(chunk, &mut |line| self.audit.push(line, &self.policy))?;
+        Ok(self.audit.journal.as_mut().map(JournalReplay::take_calls).unwrap_or_default())
+    }
+
+    pub fn finish(mut self) -> Result<(VerifiedAudit, Report), Error> {
+        self.lines.finish(&mut |line| self.audit.push(line, &self.policy))?;
+        self.audit.finish(&self.policy)
+    }
+}
+
+impl AuditLines {
+    pub(crate) fn new(policy: &Policy) -> Self {
+        let export_policy = Policy {
+            roots: Vec::new(),
+            passkeys: Vec::new(),
+            passkey_owners: Vec::new(),
+            strict: false,
+            proven_calls: false,
+            list_all: false,
+            ..policy.clone()
+        };
+        Self {
+            line_count: 0,
+            export: ExportLines::new(&export_policy),
+            export_policy,
+            journal: None,
+            listed_max: if policy.list_all { usize::MAX } else { LISTED_MAX },
+        }
+    }
+
+    pub(crate) fn push(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
+        self.line_count += 1;
+        self.verify_line(line, policy).map_err(|error| Error { line: Some(self.line_count), ..error })
+    }
+
+    fn verify_line(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
+        let Some(journal) = &mut self.journal else {
+            self.journal = Some(JournalReplay::new(parse_header(line)?.period, self.listed_max));
+            return Ok(());
+        };
+        if line.starts_with(b"{\"audit_") {
+            let evidence =
+                serde_json::from_slice(line).map_err(|error| damaged_line(self.line_count, &error))?;
+            return journal.add_evidence(evidence);
+        }
+        // The journal takes only lines that the export has verified.
+        self.export.push(line, &self.export_policy).map_err(in_export)?;
+        journal.add_export_line(line, policy)
+    }
+
+    pub(crate) fn finish(self, policy: &Policy) -> Result<(VerifiedAudit, Report), Error> {
+        let journal = self.journal.ok_or_else(|| Error::unreadable("the file is empty"))?;
+        let (export, mut report) = self.export.finish(&self.export_policy).map_err(in_export)?;
+        let audit = journal.finish(&export.summary, &mut report, policy)?;
+        report.add_audit(&audit);
+        report.meets_passkey_pins = true;
+        report.meets_proven_calls = true;
+        Ok((audit, report.enforce(policy)?))
+    }
+}
+
+/// Whether a file with this first line is an audit file.
+pub(crate) fn is_header(line: &[u8]) -> bool {
+    line.starts_with(b"{\"bowline_audit\"")
+}
+
+fn parse_header(line: &[u8]) -> Result<Header, Error> {
+    let unreadable = |error: serde_json::Error| {
+        Error::unreadable(format!(
+            "it is not an audit file as `bowline audit` writes it, with one JSON value per line ({error})"
+        ))
+    };
+    let Version { bowline_audit } = serde_json::from_slice(line).map_err(unreadable)?;
+    NewerFormat::of("audit file", bowline_audit, VERSION).map_or(Ok(()), Err)?;
+    if bowline_audit != VERSION {
+        return Err(Error::unreadable(format!("there is no audit file of version {bowline_audit}")));
+    }
+    let header: Header = serde_json::from_slice(line).map_err(unreadable)?;
+    let Period { from, until } = header.period;
+    if from.zip(until).is_some_and(|(from, until)| from >= until) {
+        return Err(Error::invalid("its period ends before it starts"));
+    }
+    Ok(header)
+}
+
+fn damaged_line(number: u64, error: &serde_json::Error) -> Error {
+    let kind = if error.is_eof() { "truncated" } else { "bad_line" };
+    Error { kind: Some(kind), ..Error::invalid(format!("line {number} is incomplete or damaged: {error}")) }
+}
+
+/// The export counts only its own lines.
+fn in_export(error: Error) -> Error {
+    if error.kind.is_none() {
+        return error;
+    }
+    Error { message: format!("in the export within the audit file: {}", error.message), line: None, ..error }
+}

@@ -1,0 +1,211 @@
+//! The calls of an audit file that still have outcomes to come.
+//!
+//! The file announces each call with its number of outcomes. The number is not trusted: one outcome too many belongs to no open
+//! call, and one too few leaves the call open at the end. Both fail the file.
+
+use std::collections::{BTreeSet, HashMap};
+
+use bowline_types::EventId;
+use bowline_ves::{Hash, event_signing_hash};
+use bowline_workflow::call::Coverage;
+
+use super::Period;
+use super::excerpt::CallExcerpt;
+use crate::call::{Call, CallReport, Definitions, SequencedEvent};
+use crate::{Error, ErrorCode, Report};
+
+/// The requests that can be in progress at one point of the journal.
+const OPEN_BYTES_MAX: usize = 256 << 20;
+
+/// What an open call needs besides its request's payload.
+const CALL_BYTES: usize = 2 << 10;
+
+/// The calls with a bundle in one file. Their IDs need about 128 MiB.
+const BUNDLED_CALLS_MAX: usize = 4_000_000;
+
+/// The evidence that precedes a call's first event in the range.
+pub(super) struct Announcement {
+    pub(super) outcomes: u64,
+    pub(super) excerpt: Option<CallExcerpt>,
+}
+
+pub(super) struct EndedCall {
+    pub(super) report: CallReport,
+    pub(super) is_in_period: bool,
+}
+
+pub(super) struct OpenCalls {
+    period: Period,
+    /// By the ID of the request.
+    calls: HashMap<EventId, OpenCall>,
+    /// The request of each open call that has an approval's end, by the ID of that end.
+    requests: HashMap<EventId, EventId>,
+    bytes: usize,
+    /// Without these, a repeated request could use its approval again, and an earlier call could succeed twice.
+    bundled: BTreeSet<EventId>,
+    has_earlier_call: bool,
+}
+
+struct OpenCall {
+    call: Call,
+    outcomes_left: u64,
+    is_in_period: bool,
+    /// Whether its definition was not the action's latest one when it was requested.
+    is_outdated: bool,
+    bytes: usize,
+}
+
+impl OpenCalls {
+    pub(super) fn new(period: Period) -> Self {
+        Self {
+            period,
+            calls: HashMap::new(),
+            requests: HashMap::new(),
+            bytes: 0,
+            bundled: BTreeSet::new(),
+            has_earlier_call: false,
+        }
+    }
+
+    /// Starts a call. `current` has the latest definition of each action that changed within the range.
+    pub(super) fn request(
+        &mut self,
+        event: SequencedEvent<'_>,
+        announcement: Option<Announcement>,
+        definitions: &Definitions,
+        current: &HashMap<String, Option<Hash>>,
+    ) -> Result<Option<EndedCall>, Error> {
+        let Announcement { outcomes, excerpt } =
+            announcement.ok_or_else(|| Error::invalid("the file does not announce its call"))?;
+        let id = event.envelope.event_id;
+        self.require_new(id, excerpt.is_some())?;
+        let call = match excerpt {
+            None => Call::begin(event, definitions).map_err(Error::invalid)?,
+            Some(excerpt) => {
+                let request = excerpt.request.event();
+                let is_same = event_signing_hash(request.envelope) == event_signing_hash(event.envelope)
+                    && (request.number, request.at) == (event.number, event.at);
+                // An erasure can come between the two reads, but the bundle is read second and must not hide more.
+                let hides_payload =
+                    request.envelope.payload.is_removed() && !event.envelope.payload.is_removed();
+                if !is_same || hides_payload || excerpt.last_outcome.is_some() {
+                    return Err(Error::invalid(
+                        "the bundle that precedes it is not that of its request and approval",
+                    ));
+                }
+                excerpt.call
+            }
+        };
+        let report = call.report();
+        let latest = report.action.as_ref().and_then(|action| current.get(action));
+        let open = OpenCall {
+            is_outdated: report.rule.is_some() && latest.is_some_and(|latest| *latest != report.definition),
+            is_in_period: self.period.contains(event.at),
+            outcomes_left: outcomes,
+            bytes: CALL_BYTES + event.envelope.payload.text().len(),
+            call,
+        };
+        self.open(id, open)?;
+        Ok(self.close_if_ended(id))
+    }
+
+    /// Applies an outcome. `start` is the first number of the range.
+    pub(super) fn outcome(
+        &mut self,
+        event: SequencedEvent<'_>,
+        announcement: Option<Announcement>,
+        start: u64,
+    ) -> Result<Option<EndedCall>, Error> {
+        let mut announced = None;
+        if let Some(announcement) = announcement {
+            announced = Some(self.open_earlier(announcement, start)?);
+        }
+        let unannounced = || Error::invalid("this outcome belongs to no call that the file has announced");
+        let cause: EventId = event.envelope.entity_id.parse().map_err(|_| unannounced())?;
+        let id = self.requests.get(&cause).copied().unwrap_or(cause);
+        let open = self.calls.get_mut(&id).filter(|open| open.outcomes_left > 0).ok_or_else(unannounced)?;
+        if announced.is_some_and(|announced| announced != id) {
+            return Err(Error::invalid("the bundle that precedes this outcome is that of another call"));
+        }
+        open.call.apply_outcome(event, Coverage::Complete).map_err(Error::invalid)?;
+        open.outcomes_left -= 1;
+        open.is_in_period |= self.period.contains(event.at);
+        Ok(self.close_if_ended(id))
+    }
+
+    pub(super) fn finish(self, report: &mut Report) -> Result<(), Error> {
+        let calls = self.calls.values().map(|open| open.call.report());
+        if let Some(call) = calls.min_by_key(|call| call.sequence_number) {
+            return Err(Error::invalid(format!(
+                "the file lacks an outcome that it announces for the call {}",
+                call.name()
+            )));
+        }
+        if self.has_earlier_call {
+            report.not_proven("Only the node states that the file has all outcomes that a call had before the file's first event.");
+        }
+        Ok(())
+    }
+
+    /// Opens a call that was requested before the range, and returns the ID of its request.
+    fn open_earlier(&mut self, announcement: Announcement, start: u64) -> Result<EventId, Error> {
+        let Announcement { outcomes, excerpt } = announcement;
+        let precedes_range = |excerpt: &CallExcerpt| {
+            excerpt.request.event().number < start && excerpt.last_outcome.is_none_or(|number| number < start)
+        };
+        let CallExcerpt { call, request, .. } = excerpt.filter(precedes_range).ok_or_else(|| {
+            Error::invalid(
+                "this outcome is announced without the bundle of a call from before the file's range",
+            )
+        })?;
+        let id = request.envelope.event_id;
+        self.require_new(id, true)?;
+        self.has_earlier_call = true;
+        let bytes = CALL_BYTES + request.envelope.payload.text().len();
+        self.open(
+            id,
+            OpenCall { call, outcomes_left: outcomes, is_in_period: false, is_outdated: false, bytes },
+        )?;
+        Ok(id)
+    }
+
+    fn require_new(&mut self, id: EventId, has_bundle: bool) -> Result<(), Error> {
+        if self.calls.contains_key(&id) || self.bundled.contains(&id) {
+            return Err(Error::invalid("the file has this call twice"));
+        }
+        if has_bundle {
+            self.bundled.insert(id);
+        }
+        if self.bundled.len() > BUNDLED_CALLS_MAX {
+            let message =
+                format!("a file is limited to {BUNDLED_CALLS_MAX} approvals; audit a shorter period");
+            return Err(Error::new(ErrorCode::TooLarge, message));
+        }
+        Ok(())
+    }
+
+    fn open(&mut self, id: EventId, open: OpenCall) -> Result<(), Error> {
+        self.bytes += open.bytes;
+        if self.bytes > OPEN_BYTES_MAX {
+            let message = format!("the calls in progress at one time exceed {} MiB", OPEN_BYTES_MAX >> 20);
+            return Err(Error::new(ErrorCode::TooLarge, message));
+        }
+        self.requests.insert(open.call.cause().event_id, id);
+        self.calls.insert(id, open);
+        Ok(())
+    }
+
+    fn close_if_ended(&mut self, id: EventId) -> Option<EndedCall> {
+        if self.calls.get(&id)?.outcomes_left > 0 {
+            return None;
+        }
+        let OpenCall { mut call, is_in_period, is_outdated, bytes, .. } = self.calls.remove(&id)?;
+        self.requests.remove(&call.cause().event_id);
+        self.bytes -= bytes;
+        // An honest node can accept a call while its definition changes, but then cancels it.
+        if is_outdated && call.may_have_taken_effect() {
+            call.warn("Its definition had been replaced or deleted when it was requested.".to_owned());
+        }
+        Some(EndedCall { report: call.finish(), is_in_period })
+    }
+}

@@ -1,0 +1,188 @@
+//! Decides up to which point an audit file's list is complete, and on whose word.
+//!
+//! Sequence numbers are dense, so a range has every call between its ends. Its start is shown by an event from before the period.
+//! Nothing in a file can show that its end is the journal's: only a state root from a monitor confirms a point.
+
+use bowline_types::{BatchId, Timestamp};
+use bowline_ves::{Commitment, ExportReport, Hash};
+use serde::Serialize;
+
+use super::Period;
+use crate::call::SequencedEvent;
+use crate::{Error, Policy, Report};
+
+/// Allows for the clocks of different nodes.
+const CLOCK_SKEW_MICROS: i64 = 600_000_000;
+
+/// The range of the journal in which no call can be missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Completeness {
+    /// The number of the file's first event.
+    pub first_event: u64,
+    /// The number of its last event.
+    pub last_event: u64,
+    /// When that was sequenced.
+    pub last_event_at: Timestamp,
+    /// The state root after the last event, to compare with a monitor's.
+    pub state_root: Option<Hash>,
+    /// The last event that a pinned state root covers.
+    pub confirmed_through: Option<u64>,
+    /// All of this in words.
+    pub statement: String,
+}
+
+pub(super) struct RangeCheck {
+    period: Period,
+    start: Option<u64>,
+    event_count: u64,
+    last: Option<JournalPoint>,
+    last_committed: Option<JournalPoint>,
+    /// The event with the latest time so far.
+    latest: Option<JournalPoint>,
+    /// The first event whose time is long before that of an earlier one.
+    backdated: Option<String>,
+    confirmations: Vec<Confirmation>,
+}
+
+#[derive(Clone, Copy)]
+struct JournalPoint {
+    number: u64,
+    at: Timestamp,
+}
+
+/// A commitment whose state root is pinned.
+struct Confirmation {
+    batch_id: BatchId,
+    state_root: Hash,
+    end: JournalPoint,
+}
+
+impl RangeCheck {
+    pub(super) const fn new(period: Period) -> Self {
+        Self {
+            period,
+            start: None,
+            event_count: 0,
+            last: None,
+            last_committed: None,
+            latest: None,
+            backdated: None,
+            confirmations: Vec::new(),
+        }
+    }
+
+    /// Adds the next event, and returns the number of the first.
+    pub(super) fn event(&mut self, event: SequencedEvent<'_>) -> Result<u64, Error> {
+        let point = JournalPoint { number: event.number, at: event.at };
+        let precedes_period = self.period.from.is_some_and(|from| point.at < from);
+        if self.start.is_none() && point.number > 1 && !precedes_period {
+            return Err(Error::invalid("the file starts within the period, so earlier calls may be missing"));
+        }
+        let latest = *self.latest.get_or_insert(point);
+        if point.at >= latest.at {
+            self.latest = Some(point);
+        } else if latest.at.micros().saturating_sub(point.at.micros()) > CLOCK_SKEW_MICROS
+            && self.backdated.is_none()
+        {
+            self.backdated = Some(format!(
+                "Event {} ({}) has an earlier time than event {} ({}), so a call may be dated out of the period.",
+                point.number, point.at, latest.number, latest.at
+            ));
+        }
+        self.event_count += 1;
+        self.last = Some(point);
+        Ok(*self.start.get_or_insert(point.number))
+    }
+
+    /// Adds a commitment, which follows the last event that it covers.
+    pub(super) fn commitment(&mut self, commitment: &Commitment, policy: &Policy) {
+        let state_root = commitment.new_state_root;
+        // A correction can follow events that no commitment covers yet, and its root does not cover those.
+        if commitment.corrects.is_none() {
+            self.last_committed = self.last;
+        }
+        if let Some(end) = self.last_committed
+            && policy.roots.contains(&state_root)
+        {
+            self.confirmations.push(Confirmation { batch_id: commitment.batch_id, state_root, end });
+        }
+    }
+
+    pub(super) fn finish(
+        self,
+        export: &ExportReport,
+        report: &mut Report,
+        policy: &Policy,
+    ) -> Result<Completeness, Error> {
+        // The export accepts other layouts of an event's line, which the replay would not have seen.
+        if self.event_count != export.event_count {
+            return Err(Error::invalid(
+                "an event's line was reformatted; use the file as `bowline audit` wrote it",
+            ));
+        }
+        let last = self.last.ok_or_else(|| Error::invalid("the file has no events"))?;
+        if export.committed_event_count != export.event_count {
+            return Err(Error::invalid("its commitments do not cover all of its events"));
+        }
+        let is_valid = |confirmation: &&Confirmation| {
+            export.corrected.iter().all(|wrong| wrong.batch_id != confirmation.batch_id)
+        };
+        let confirmations: Vec<_> = self.confirmations.iter().filter(is_valid).collect();
+        // One root that matches must not excuse a later one that does not.
+        if let Some(root) =
+            policy.roots.iter().find(|root| confirmations.iter().all(|one| one.state_root != **root))
+        {
+            return Err(Error::invalid(format!(
+                "no commitment in the file has the state root {root}: the file is older than that root, was cut, or is from another history"
+            )));
+        }
+        for confirmation in &confirmations {
+            report.pin_matches.add_root(confirmation.state_root, policy);
+        }
+        if let Some(warning) = &self.backdated {
+            report.warn(warning);
+        }
+        if export.sequence_start > 1 {
+            report.not_proven("Only the node states that the events before the file's first are from before the period, and that a definition from then was still the latest.");
+        }
+        let confirmed = confirmations.last().map(|confirmation| confirmation.end);
+        Ok(Completeness {
+            first_event: export.sequence_start,
+            last_event: last.number,
+            last_event_at: last.at,
+            state_root: export.last_state_root,
+            confirmed_through: confirmed.map(|end| end.number),
+            statement: statement(self.period, last, confirmed, report.witnessed_at),
+        })
+    }
+}
+
+fn statement(
+    period: Period,
+    last: JournalPoint,
+    confirmed: Option<JournalPoint>,
+    witnessed_at: Option<Timestamp>,
+) -> String {
+    let JournalPoint { number, at } = confirmed.unwrap_or(last);
+    let complete = format!("The list is complete through event {number} of the journal, at {at}");
+    let is_after_period = period.until.is_some_and(|until| until <= at);
+    let witnessed = if witnessed_at.is_some() { "The witnesses cosigned these events. " } else { "" };
+    match confirmed {
+        Some(_) if is_after_period => {
+            format!("{complete}, which is after the period. The pinned state root confirms this.")
+        }
+        Some(_) if number == last.number => format!(
+            "{complete}. The pinned state root confirms this. If it was a monitor's latest root, no later call had been committed when it was read."
+        ),
+        Some(_) => format!(
+            "{complete}. The pinned state root confirms this. The rest, through event {} at {}, is complete on the operator's word.",
+            last.number, last.at
+        ),
+        None if is_after_period => format!(
+            "{complete}, which is after the period. {witnessed}That this is the only history is the operator's word, until you pin a monitor's state root."
+        ),
+        None => format!(
+            "{complete}. {witnessed}That the journal ends there, and has no other history, is the operator's word, until you pin a monitor's state root."
+        ),
+    }
+}

@@ -1,0 +1,245 @@
+//! Reads the verified events of an audit file in order, and collects the calls, rule changes and restores of its period.
+//!
+//! A line of evidence belongs to the next event. A call is handed out once its announced outcomes have all been seen.
+
+use std::collections::HashMap;
+
+use bowline_records::names;
+use bowline_ves::{Commitment, ExportReport, Hash};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::calls::{Announcement, EndedCall, OpenCalls};
+use super::completeness::RangeCheck;
+use super::excerpt::Excerpts;
+use super::{EvidenceLine, Period, VerifiedAudit, event_of_line};
+use crate::call::{CallReport, Definitions, RuleChange, SequencedEvent, is_outcome, is_request};
+use crate::restore::{self, Restore};
+use crate::{Error, ErrorCode, Policy, Report};
+
+/// The rule changes and restore records of one file, together.
+const RECORDS_MAX: usize = 100_000;
+
+/// The warnings about calls that a report repeats. Each call still has its own.
+const WARNINGS_MAX: usize = 20;
+
+pub(super) struct JournalReplay {
+    period: Period,
+    range: RangeCheck,
+    /// Present after the export's header.
+    excerpts: Option<Excerpts>,
+    next_definition: Option<Box<RawValue>>,
+    next_call: Option<NextCall>,
+    definitions: Definitions,
+    /// The present definition of each action that changed within the range; `None` after a deletion.
+    current: HashMap<String, Option<Hash>>,
+    open_calls: OpenCalls,
+    calls: CallList,
+    rule_changes: Vec<RuleChange>,
+    restores: Vec<Restore>,
+}
+
+struct NextCall {
+    outcomes: u64,
+    bundle: Option<Box<RawValue>>,
+}
+
+#[derive(Default)]
+struct CallList {
+    listed: Vec<CallReport>,
+    listed_max: usize,
+    count: u64,
+    outside_period: u64,
+    warnings: Vec<String>,
+    warning_count: usize,
+    unproven: Vec<&'static str>,
+}
+
+#[derive(Deserialize)]
+struct CommitmentLine<'l> {
+    #[serde(borrow)]
+    commitment: &'l RawValue,
+}
+
+impl JournalReplay {
+    pub(super) fn new(period: Period, listed_max: usize) -> Self {
+        Self {
+            period,
+            range: RangeCheck::new(period),
+            excerpts: None,
+            next_definition: None,
+            next_call: None,
+            definitions: Definitions::default(),
+            current: HashMap::new(),
+            open_calls: OpenCalls::new(period),
+            calls: CallList { listed_max, ..CallList::default() },
+            rule_changes: Vec::new(),
+            restores: Vec::new(),
+        }
+    }
+
+    pub(super) fn add_evidence(&mut self, evidence: EvidenceLine) -> Result<(), Error> {
+        let is_second = match evidence {
+            EvidenceLine::AuditDefinition(bundle) => self.next_definition.replace(bundle).is_some(),
+            EvidenceLine::AuditCall { outcomes, bundle } => {
+                self.next_call.replace(NextCall { outcomes, bundle }).is_some()
+            }
+        };
+        if is_second {
+            return Err(Error::invalid("two lines of evidence of one kind precede the same event"));
+        }
+        Ok(())
+    }
+
+    /// Adds a line that the export's verifier has accepted.
+    pub(super) fn add_export_line(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
+        if self.excerpts.is_none() {
+            self.excerpts = Some(Excerpts::new(line, policy)?);
+        } else if !line.ends_with(b"\n") {
+            // The export reports a truncated line when it ends.
+        } else if line.starts_with(b"{\"commitment\":") {
+            let CommitmentLine { commitment } = serde_json::from_slice(line).map_err(Error::invalid)?;
+            self.range.commitment(&Commitment::from_json(commitment.get()).map_err(Error::invalid)?, policy);
+        } else if let Some((envelope, receipt)) = event_of_line(line).map_err(Error::invalid)? {
+            let number = receipt.sequence_number;
+            let event = SequencedEvent { envelope: &envelope, number, at: receipt.sequenced_at };
+            self.add_event(event, policy).map_err(|error| Error {
+                message: format!(
+                    "event {number} of the journal ({}): {}",
+                    envelope.event_type, error.message
+                ),
+                sequence_number: Some(number),
+                ..error
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_calls(&mut self) -> Vec<CallReport> {
+        std::mem::take(&mut self.calls.listed)
+    }
+
+    /// Ends the replay after the export has been verified, and adds its caveats to the export's report.
+    pub(super) fn finish(
+        self,
+        export: &ExportReport,
+        report: &mut Report,
+        policy: &Policy,
+    ) -> Result<VerifiedAudit, Error> {
+        if self.next_call.is_some() || self.next_definition.is_some() {
+            return Err(Error::invalid("a line of evidence follows the last event"));
+        }
+        let completeness = self.range.finish(export, report, policy)?;
+        self.open_calls.finish(report)?;
+        if let Some(excerpts) = self.excerpts {
+            excerpts.finish(report);
+        }
+        let CallList { listed, count, outside_period, warnings, warning_count, unproven, .. } = self.calls;
+        warnings.iter().for_each(|warning| report.warn(warning));
+        if warning_count > warnings.len() {
+            report.warn(format!("The calls have {} more warnings.", warning_count - warnings.len()));
+        }
+        unproven.iter().for_each(|claim| report.not_proven(claim));
+        report.add_restores(&self.restores);
+        // One restore has several records if the organization has many stores.
+        let mut restores: Vec<_> = self.restores.into_iter().map(|(_, record)| record).collect();
+        restores.dedup_by_key(|record| record.epoch);
+        Ok(VerifiedAudit {
+            period: self.period,
+            call_count: count,
+            calls: listed,
+            calls_outside_period: outside_period,
+            rule_changes: self.rule_changes,
+            restores,
+            completeness,
+        })
+    }
+
+    fn add_event(&mut self, event: SequencedEvent<'_>, policy: &Policy) -> Result<(), Error> {
+        if event.envelope.stream.store_id != names::JOURNAL_STORE {
+            return Err(Error::invalid("it is not in an organization's journal"));
+        }
+        let start = self.range.event(event)?;
+        let announcement = self.verify_evidence(event, start, policy)?;
+        let ended = if is_request(event.envelope) {
+            self.open_calls.request(event, announcement, &self.definitions, &self.current)?
+        } else if is_outcome(event.envelope) {
+            self.open_calls.outcome(event, announcement, start)?
+        } else if announcement.is_some() {
+            return Err(Error::invalid(
+                "it is announced as a call's event, but is neither a request nor an outcome",
+            ));
+        } else {
+            return self.add_record(event);
+        };
+        ended.map_or(Ok(()), |call| self.calls.add(call, policy))
+    }
+
+    /// Verifies the lines that precede an event. The definition comes first, because the call's bundle needs it.
+    fn verify_evidence(
+        &mut self,
+        event: SequencedEvent<'_>,
+        start: u64,
+        policy: &Policy,
+    ) -> Result<Option<Announcement>, Error> {
+        let excerpts =
+            self.excerpts.as_mut().ok_or_else(|| Error::invalid("it precedes the export's header"))?;
+        let tenant_id = event.envelope.stream.tenant_id;
+        if let Some(bundle) = self.next_definition.take() {
+            let definition = excerpts.definition(&bundle, tenant_id, policy)?;
+            // A later definition is in the range, where it is listed as a change.
+            let is_valid = definition.event().number < start
+                && self.definitions.add(definition.event()).map_err(Error::invalid)?.is_some();
+            if !is_valid {
+                return Err(Error::invalid("its evidence is not a definition from before the file's range"));
+            }
+        }
+        let Some(NextCall { outcomes, bundle }) = self.next_call.take() else { return Ok(None) };
+        let excerpt = bundle.map(|bundle| excerpts.call(&bundle, tenant_id, &self.definitions, policy));
+        Ok(Some(Announcement { outcomes, excerpt: excerpt.transpose()? }))
+    }
+
+    /// Adds an event that belongs to no call.
+    fn add_record(&mut self, event: SequencedEvent<'_>) -> Result<(), Error> {
+        if let Some(change) = self.definitions.add(event).map_err(Error::invalid)? {
+            self.current.insert(change.action.clone(), change.definition);
+            if self.period.contains(event.at) {
+                self.rule_changes.push(change);
+            }
+        } else if restore::is_record(event.envelope) && self.period.from.is_none_or(|from| from <= event.at) {
+            // Its receipt is trusted, so the key that signed it need not be.
+            self.restores.push(restore::verify_envelope(event.envelope, &[]).map_err(Error::invalid)?);
+        }
+        if self.current.len().max(self.rule_changes.len() + self.restores.len()) > RECORDS_MAX {
+            let message =
+                format!("a file is limited to {RECORDS_MAX} changes and restores; audit a shorter period");
+            return Err(Error::new(ErrorCode::TooLarge, message));
+        }
+        Ok(())
+    }
+}
+
+impl CallList {
+    fn add(&mut self, ended: EndedCall, policy: &Policy) -> Result<(), Error> {
+        if !ended.is_in_period {
+            self.outside_period += 1;
+            return Ok(());
+        }
+        let call = ended.report;
+        call.enforce(policy)?;
+        self.count += 1;
+        self.warning_count += call.warnings.len();
+        for warning in call.warnings.iter().take(WARNINGS_MAX - self.warnings.len()) {
+            self.warnings.push(format!("The call {}: {warning}", call.name()));
+        }
+        for claim in &call.unproven {
+            if !self.unproven.contains(claim) {
+                self.unproven.push(claim);
+            }
+        }
+        if self.listed.len() < self.listed_max {
+            self.listed.push(call);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+//! Adds an audit's calls, rule changes, restores and completeness to the report of its journal.
+
+use serde_json::json;
+
+use super::{Period, VerifiedAudit};
+use crate::Report;
+
+/// The calls, and the rule changes, that a report describes in words.
+const FINDINGS_MAX: usize = 100;
+
+impl Period {
+    /// For example `from 2026-10-01T00:00:00Z until 2027-01-01T00:00:00Z`.
+    pub fn describe(&self) -> String {
+        let from = self.from.map_or_else(|| "the start of the journal".to_owned(), |from| from.to_string());
+        let until = self.until.map_or_else(|| "the end of the file".to_owned(), |until| until.to_string());
+        format!("from {from} until {until}")
+    }
+}
+
+impl Report {
+    pub(super) fn add_audit(&mut self, audit: &VerifiedAudit) {
+        let VerifiedAudit {
+            period,
+            call_count,
+            calls,
+            calls_outside_period,
+            rule_changes,
+            restores,
+            completeness,
+        } = audit;
+        self.found(
+            format!("The period has {call_count} calls and {} changes of actions", rule_changes.len()),
+            period.describe(),
+        );
+        self.found(&completeness.statement, "");
+        for change in rule_changes.iter().take(FINDINGS_MAX) {
+            self.found(change.sentence(), format!("at {}", change.at));
+        }
+        for call in calls.iter().take(FINDINGS_MAX) {
+            self.found(call.sentence(), call.decisions_text());
+        }
+        self.not_proven("An audit file cannot show what a receiver did, or what was done without the node.");
+        let restores = restores.iter().map(|record| {
+            json!({ "at": record.at, "cause": record.cause, "epoch": record.epoch, "may_have_lost_events": record.stores.is_some() })
+        });
+        let journal = self.details.take();
+        self.details = json!({
+            "valid": true,
+            "period": period,
+            "completeness": completeness,
+            "call_count": call_count,
+            "calls": calls,
+            "calls_outside_period": calls_outside_period,
+            "rule_changes": rule_changes,
+            "restores": restores.collect::<Vec<_>>(),
+        });
+        if let Some(checkpoint) = journal.get("checkpoint") {
+            self.details["checkpoint"] = checkpoint.clone();
+        }
+        self.details["journal"] = journal;
+    }
+}

@@ -1,0 +1,174 @@
+//! Compares the times of receipts with the times that a checkpoint covers.
+//!
+//! A receipt's time is outside the Merkle leaf, so the operator can sign it again with any value. The event's `created_at`, its
+//! commitment's `committed_at` and the cosignatures' times cannot be changed once they are witnessed. A contradiction fails a
+//! file only under a witness policy, because an honest node's clock can have been wrong.
+
+use std::collections::BTreeMap;
+
+use bowline_records::names;
+use bowline_types::{StreamId, Timestamp};
+use bowline_ves::{Commitment, Envelope, Receipt, erasure};
+use bowline_workflow::Method;
+use serde::Deserialize;
+
+use crate::{Error, ErrorCode, Policy, Report};
+
+/// Allows for the clocks of different nodes and witnesses, and for a write that waited for its database.
+const TOLERANCE_MICROS: i64 = 3_600_000_000;
+
+const UNWITNESSED: &str = "Each event's time is only the node's statement.";
+
+/// The times of one file. Memory grows only with the number of streams.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct TimeCheck {
+    /// The receipt with the latest time in each stream.
+    latest: BTreeMap<StreamId, ReceiptTime>,
+    /// The same among the events since the last commitment.
+    uncommitted: Option<ReceiptTime>,
+    last_committed_at: Option<Timestamp>,
+    /// The first time that a covered time rules out.
+    contradiction: Option<String>,
+    /// The first time that only an author's clock contradicts.
+    doubt: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct ReceiptTime {
+    number: u64,
+    at: Timestamp,
+}
+
+#[derive(Deserialize)]
+struct ApprovalStep {
+    actor: StepActor,
+}
+
+#[derive(Deserialize)]
+struct StepActor {
+    method: Method,
+}
+
+impl TimeCheck {
+    /// Adds a verified event. Call [`Self::commitment`] for it before adding an event of another commitment.
+    pub(crate) fn event(&mut self, envelope: &Envelope, receipt: &Receipt) {
+        let time = ReceiptTime { number: receipt.sequence_number, at: receipt.sequenced_at };
+        self.compare_with_creation(envelope, time);
+        self.compare_with_stream(receipt.stream, time);
+        if self.uncommitted.is_none_or(|latest| latest.at < time.at) {
+            self.uncommitted = Some(time);
+        }
+    }
+
+    /// Adds the commitment that covers the events since the previous call.
+    pub(crate) fn commitment(&mut self, commitment: &Commitment) {
+        let committed_at = commitment.committed_at;
+        if let Some(time) = self.uncommitted.take()
+            && is_long_after(time.at, committed_at)
+        {
+            self.contradict(time, &format!("its commitment was made at {committed_at}"));
+        }
+        self.last_committed_at = self.last_committed_at.max(Some(committed_at));
+    }
+
+    fn compare_with_creation(&mut self, envelope: &Envelope, time: ReceiptTime) {
+        let created_at = envelope.created_at_timestamp().ok();
+        let is_earlier = created_at.is_some_and(|created_at| is_long_after(created_at, time.at));
+        let is_near = !is_earlier && created_at.is_some_and(|created_at| !is_long_after(time.at, created_at));
+        if is_near {
+            return;
+        }
+        if is_sequenced_at_once(envelope) {
+            self.contradict(time, &format!("the node signed the event at {}", envelope.created_at));
+        } else if is_earlier && self.doubt.is_none() {
+            self.doubt =
+                Some(describe(time, &format!("its author signed it later, at {}", envelope.created_at)));
+        }
+    }
+
+    /// A node never gives a later number an earlier time.
+    fn compare_with_stream(&mut self, stream: StreamId, time: ReceiptTime) {
+        let latest = *self.latest.entry(stream).or_insert(time);
+        let (earlier, later) = if latest.number < time.number { (latest, time) } else { (time, latest) };
+        if is_long_after(earlier.at, later.at) {
+            self.contradict(
+                later,
+                &format!("event {} before it has the time {}", earlier.number, earlier.at),
+            );
+        }
+        if time.at >= latest.at {
+            self.latest.insert(stream, time);
+        }
+    }
+
+    fn contradict(&mut self, time: ReceiptTime, evidence: &str) {
+        self.contradiction.get_or_insert_with(|| describe(time, evidence));
+    }
+
+    fn contradiction_of(&self, witnessed_at: Timestamp) -> Option<String> {
+        let evidence = format!("the witnesses had cosigned it by {witnessed_at}");
+        if let Some(time) = self.latest.values().find(|time| is_long_after(time.at, witnessed_at)) {
+            return Some(describe(*time, &evidence));
+        }
+        let committed_at = self.last_committed_at.filter(|at| is_long_after(*at, witnessed_at))?;
+        Some(format!("a commitment has the time {committed_at}, but {evidence}"))
+    }
+}
+
+impl Report {
+    /// Reports which times are proven, and applies the witness policy to them. Call it after [`Self::add_checkpoint`].
+    pub(crate) fn add_times(&mut self, times: &TimeCheck, policy: &Policy) -> Result<(), Error> {
+        let witnessed = self.witnessed_at.and_then(|at| times.contradiction_of(at));
+        let contradiction = times.contradiction.clone().or(witnessed);
+        if policy.witness_policy.is_none() {
+            match contradiction {
+                Some(problem) => {
+                    self.not_proven(format!("{UNWITNESSED} The file contradicts one: {problem}."))
+                }
+                None => self.not_proven(UNWITNESSED),
+            }
+            return Ok(());
+        }
+        if let Some(problem) = contradiction {
+            return Err(Error::new(ErrorCode::PolicyViolated, problem));
+        }
+        if let Some(doubt) = &times.doubt {
+            self.warn(format!("A time is doubtful: {doubt}."));
+        }
+        match self.witnessed_at {
+            Some(at) => {
+                self.found(
+                    "The witnesses show that every event existed by their last cosignature",
+                    format!("at {at}"),
+                );
+                self.not_proven(format!(
+                    "{UNWITNESSED} The witnesses show only that the events existed by {at}."
+                ));
+            }
+            None => self.not_proven(UNWITNESSED),
+        }
+        Ok(())
+    }
+}
+
+/// Whether the node reads its own clock for `created_at` just before it appends the event. Any other event can wait for days.
+fn is_sequenced_at_once(envelope: &Envelope) -> bool {
+    match envelope.stream.store_id {
+        // A restore record has the time of the restore, and is appended when a node next starts.
+        names::JOURNAL_STORE => envelope.event_type != names::RESTORED,
+        names::APPROVALS_STORE if envelope.source_agent_id == names::APPROVALS_SIGNER => true,
+        names::APPROVALS_STORE if envelope.entity_type == names::APPROVAL => {
+            let step = serde_json::from_str::<ApprovalStep>(envelope.payload.text());
+            step.is_ok_and(|step| step.actor.method != Method::OwnKey)
+        }
+        _ => erasure::is_erasure(envelope),
+    }
+}
+
+fn is_long_after(time: Timestamp, other: Timestamp) -> bool {
+    time.micros().saturating_sub(other.micros()) > TOLERANCE_MICROS
+}
+
+fn describe(time: ReceiptTime, evidence: &str) -> String {
+    format!("the receipt of event {} has the time {}, but {evidence}", time.number, time.at)
+}

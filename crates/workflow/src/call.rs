@@ -1,0 +1,13 @@
+//! The rules of a named action's calls: its signed definition, who must approve a call, and the histories that a node can write.
+//!
+//! The node asks [`CallHistory`] before it sends a call, and the offline verifier replays every call with it.
+
+mod definition;
+mod history;
+mod review;
+mod rule;
+
+pub use self::definition::{ActionDefinition, ActionDeletion, Change, REVISIONS_MAX};
+pub use self::history::{Authority, CallHistory, Coverage, Denial, Gap, Outcome, Violation};
+pub use self::review::{REVIEW_WORKFLOW_ID, review_workflow};
+pub use self::rule::ApprovalRule;
