@@ -1,6 +1,7 @@
 //! The line itself, over the API: append, read, export, commit, and explain an event.
 
 pub(crate) mod append;
+mod audit;
 mod commitments;
 mod encryption;
 mod erasure;
@@ -43,6 +44,8 @@ pub(crate) enum Command {
     Explain(explain::Options),
     /// Write one file that proves an event with its causes and effects
     Prove(story::ProveOptions),
+    /// Write one file that proves every call of a period, with its rule and approvers
+    Audit(audit::Options),
     /// Protect events from erasure with legal holds
     #[command(subcommand)]
     Holds(holds::Command),
@@ -63,6 +66,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Holds(what) => block_on(holds::run(context, what)),
         Command::Compact => block_on(erasure::compact(context)),
         Command::Prove(options) => block_on(story::prove(context, options)),
+        Command::Audit(options) => block_on(audit::run(context, options)),
         Command::Explain(options) => block_on(explain::run(context, options)),
     }
 }

@@ -173,7 +173,7 @@ impl Download {
     }
 }
 
-fn partial_file(folder: &Path) -> Result<NamedTempFile, Failure> {
+pub(super) fn partial_file(folder: &Path) -> Result<NamedTempFile, Failure> {
     let mut builder = tempfile::Builder::new();
     builder.prefix(".bowline-export-").suffix(".partial");
     // The usual permissions by the umask: it is renamed to a file that others may need to read.
@@ -214,10 +214,7 @@ fn keep(
     header: &Header,
 ) -> Outcome {
     if let Some(Err(failure)) = report {
-        let mut evidence = name.as_os_str().to_owned();
-        evidence.push(".unverified");
-        let evidence = PathBuf::from(evidence);
-        persist(file, &evidence)?;
+        let evidence = keep_unverified(file, name)?;
         return Err(failure.next(format!("the download is kept in {}; export again", evidence.display())));
     }
     let verified = report.is_some();
@@ -240,17 +237,26 @@ fn keep(
     Ok(Exit::Done)
 }
 
-fn persist(file: NamedTempFile, name: &Path) -> Result<(), Failure> {
+/// Keeps a download that does not verify beside its destination, and returns its name.
+pub(super) fn keep_unverified(file: NamedTempFile, name: &Path) -> Result<PathBuf, Failure> {
+    let mut evidence = name.as_os_str().to_owned();
+    evidence.push(".unverified");
+    let evidence = PathBuf::from(evidence);
+    persist(file, &evidence)?;
+    Ok(evidence)
+}
+
+pub(super) fn persist(file: NamedTempFile, name: &Path) -> Result<(), Failure> {
     file.as_file().sync_all().map_err(write_failed)?;
     file.persist(name)
         .map(drop)
         .map_err(|error| Failure::usage(format!("cannot write {}: {}", name.display(), error.error)))
 }
 
-fn write_failed(error: io::Error) -> Failure {
+pub(super) fn write_failed(error: io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::reader_left(),
-        _ => Failure::usage(format!("cannot write the export: {error}"))
+        _ => Failure::usage(format!("cannot write the file: {error}"))
             .next("free up disk space, or choose another --out"),
     }
 }

@@ -142,6 +142,20 @@ class Organization:
                 arrived = (method, receiver.url.rstrip("/") + target, body)
                 check(arrived == expected, f"{arrived} arrived, but {expected} was permitted")
 
+    def audited(self, *options):
+        """The report of a new audit file, verified with the sequencer's key and these options."""
+        file = self.site.folder / f"{self.id}.audit.ndjson"
+        self.cli("audit", "--out", file)
+        key = self.api("GET", "sequencer/keys")["keys"][0]["public_key"]
+        return self.cli("verify", "audit", file, "--sequencer-key", key, *options)
+
+    def compare_audit_file(self):
+        """Whatever went wrong in an episode, the verifier accepts the history of every call and lists each once."""
+        requested = {event["event_id"] for event in self.events("action.requested")}
+        if requested:
+            listed = Counter(call["event_id"] for call in self.audited()["calls"])
+            check(requested <= set(listed) and max(listed.values()) == 1, f"the audit lists {listed} of {requested}")
+
     def audit(self):
         """After an episode: nothing is running, and funding the account pays nothing that was reported as ended."""
         self.drain()
@@ -150,6 +164,7 @@ class Organization:
             check(receiver.deduplicates or max(keys.values(), default=0) <= 1, f"a call took effect twice: {keys}")
         if self.call_receivers:
             self.compare_requests()
+        self.compare_audit_file()
         if not self.contract:
             return
         # An account's transactions execute in order, so any that is left over comes before this last payment.

@@ -69,3 +69,28 @@ def episode_a_caller_has_no_way_around(org: Organization) -> Iterator[None]:
     decide(org, genuine["approval_id"], APPROVE, person)
     ends(org, genuine, "succeeded")
     check(receiver.effects() == [{"amount": 2}], f"it received {receiver.effects()}")
+
+
+def episode_an_audit_shows_a_raised_limit(org: Organization) -> Iterator[None]:
+    receiver = org.receiver()
+    person = sign_in(org)
+
+    def limit(amount: int) -> None:
+        define(org, receiver, approval={**BY_ROLE, "when": {"field": "amount", "op": "gt", "value": amount}})
+
+    limit(100)
+    ends(org, call(org, 50), "succeeded")
+    reviewed = call(org, 500)
+    yield
+    decide(org, reviewed["approval_id"], APPROVE, person)
+    ends(org, reviewed, "succeeded")
+    limit(10_000)
+    yield
+    ends(org, call(org, 7_000), "succeeded")
+    limit(100)
+    yield
+    report = org.audited("--strict", "--proven-calls", "--action", "refund", "--where", "amount>100")
+    rows = [(one["arguments"]["amount"], one["approval"], len(one["decisions"])) for one in report["calls"]]
+    check(rows == [(500, "approved", 1), (7_000, "exempt", 0)], f"the audit lists {rows}")
+    limits = [change["rule"].split()[-1] for change in report["rule_changes"]]
+    check(limits == ["100", "10000", "100"], f"the audit lists the changes {report['rule_changes']}")

@@ -20,12 +20,12 @@ on_both_stores! {
 
 const NAME: &str = "Philippa Quarrington";
 
-fn erasure_of(event_id: &str) -> Value {
+pub(super) fn erasure_of(event_id: &str) -> Value {
     json!({ "event_id": event_id, "reason": "ticket-7" })
 }
 
 /// Erases an event of the stream that `query` selects, and waits until the request is complete.
-async fn erase(rig: &Rig, query: &str, request: Value) {
+pub(super) async fn erase(rig: &Rig, query: &str, request: Value) {
     let accepted = rig.admin.post(&format!("/api/v1/erasures?{query}"), request).await.success();
     let path = format!("/api/v1/erasures/{}?{query}", text(&accepted["id"]));
     until(async || rig.admin.get(&path).await.success()["stage"] == "complete").await;

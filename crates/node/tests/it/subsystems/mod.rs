@@ -27,6 +27,7 @@ macro_rules! on_both_stores {
 }
 
 mod actions;
+mod audits;
 mod call_costs;
 mod call_faults;
 mod call_keys;
