@@ -70,6 +70,8 @@ pub(crate) enum Benchmark {
     Approvals(Options),
     /// Measure durable HTTP calls against Restate and DBOS, and the idle cost of 100,000 calls that await approval
     Actions(Options),
+    /// Measure the time and memory of writing and verifying audits of 10,000 and 100,000 calls
+    Audit(Options),
     /// Measure ingest with and without the checkpoint log, and a checkpoint's cost up to a million commitments
     Checkpoints(Options),
     /// Measure durable messages and failover on three nodes, against three members of etcd
@@ -178,6 +180,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Growth(options) => growth::run(workspace, options),
         Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Actions(options) => actions::run(workspace, options),
+        Benchmark::Audit(options) => actions::audit::run(workspace, options),
         Benchmark::Checkpoints(options) => checkpoints::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Cluster(options) => cluster::run(workspace, options),

@@ -3,6 +3,8 @@
 //! The systems run one after another on loopback, with the same clients and receiver. A run fails unless the receiver got exactly
 //! one request per call.
 
+pub(super) mod audit;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,15 +62,7 @@ struct Peer(Child);
 pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     ensure!(!options.is_comparison(), "`bench actions` does not compare builds");
     let scratch = scratch()?;
-    let bench = Bench {
-        root: workspace.root(),
-        scratch: scratch.path(),
-        target: workspace.metadata()?.target_directory.into_std_path_buf(),
-        binary: build(workspace, options)?.node,
-        postgres: PrivatePostgres::start_for_benchmarks()?,
-        receiver_port: free_port()?,
-        is_quick: options.quick,
-    };
+    let bench = Bench::new(workspace, options, scratch.path())?;
     let sqlite = bench.throughput(&refund(&bench.node("sqlite", None)?, false))?;
     let (postgres, events_per_call) = bench.on_postgres()?;
     let (restate, dbos) = (bench.restate()?, bench.dbos()?);
@@ -115,7 +109,19 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     Ok(bars::all_hold(&judged) || options.quick)
 }
 
-impl Bench<'_> {
+impl<'a> Bench<'a> {
+    fn new(workspace: &'a Workspace, options: &Options, scratch: &'a Path) -> Result<Self> {
+        Ok(Self {
+            root: workspace.root(),
+            scratch,
+            target: workspace.metadata()?.target_directory.into_std_path_buf(),
+            binary: build(workspace, options)?.node,
+            postgres: PrivatePostgres::start_for_benchmarks()?,
+            receiver_port: free_port()?,
+            is_quick: options.quick,
+        })
+    }
+
     /// Also returns the events per call.
     fn on_postgres(&self) -> Result<(Throughput, f64)> {
         let database = self.postgres.create_database("bench_actions")?;

@@ -89,20 +89,12 @@ impl Node {
 
     /// The node's peak memory so far.
     pub(super) fn peak_memory_kib(&self) -> Result<u64> {
-        self.memory("VmHWM:")
+        memory_kib(self.process.id(), "VmHWM:")
     }
 
     /// The node's memory at present.
     pub(super) fn memory_kib(&self) -> Result<u64> {
-        self.memory("VmRSS:")
-    }
-
-    fn memory(&self, name: &str) -> Result<u64> {
-        let path = format!("/proc/{}/status", self.process.id());
-        let status =
-            fs::read_to_string(&path).with_context(|| format!("cannot read {path}; did the node die?"))?;
-        kib_in(&status, name)
-            .with_context(|| format!("{path} has no `{name}`; was the node's memory gone already?"))
+        memory_kib(self.process.id(), "VmRSS:")
     }
 
     /// Sends SIGTERM and demands that the node ends with 0 in time.
@@ -176,6 +168,14 @@ fn get(port: u16, path: &str) -> std::io::Result<String> {
 
 fn is_success(answer: &str) -> bool {
     answer.starts_with("HTTP/1.1 200 ")
+}
+
+/// A process's memory, by its name in `/proc/PID/status`.
+pub(super) fn memory_kib(pid: u32, name: &str) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
+    let status =
+        fs::read_to_string(&path).with_context(|| format!("cannot read {path}; did the process exit?"))?;
+    kib_in(&status, name).with_context(|| format!("{path} has no `{name}`; did the process exit?"))
 }
 
 /// `VmHWM:     81234 kB`
