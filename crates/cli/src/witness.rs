@@ -2,6 +2,9 @@
 //!
 //! It needs no node of its own. `bowline-witness` has the rules.
 
+mod status;
+mod verify;
+
 use std::fs::File;
 use std::io::BufWriter;
 use std::net::SocketAddr;
@@ -25,7 +28,6 @@ use crate::operate::serve::{install_logs, stop_signal};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
-use crate::terminal::response::or_dash;
 
 /// Above the largest page of statements.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -39,7 +41,7 @@ Its key and memory are in the folder `witness` of --data. Give the key that it p
 
 Example:
   bowline witness --name supplier.example/w1 --log LOG_KEY --listen 0.0.0.0:7380 \\
-    --monitor TENANT/STORE --url https://shop.example --api-key MONITOR_KEY"
+    --monitor TENANT/journal --monitor TENANT/STORE --url https://shop.example --api-key MONITOR_KEY"
 )]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -66,12 +68,20 @@ pub(crate) struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the witness's key, logs and alarms; exits with 1 while an alarm is open
+    /// Show the witness's key, logs, monitored stream heads and alarms; exits with 1 while an alarm is open
     Status,
     /// Accept an alarm, so that the monitor cosigns again
     Accept {
         /// The alarm's number
         id: i64,
+    },
+    /// Verify the saved evidence of a fork, offline; exits with 1 if it proves none
+    Verify {
+        /// The folder of an alarm, or a copy of it
+        folder: PathBuf,
+        /// A key of the log, obtained independently of the files; may be repeated
+        #[arg(long, value_name = "KEY", required = true, value_parser = parse_log_key)]
+        log: Vec<NoteKey>,
     },
     /// Write the monitored log for `bowline checkpoints recover`
     Export {
@@ -119,24 +129,21 @@ impl From<bowline_witness::Error> for Failure {
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
-    let folder =
-        Folder::open(&context.data().join("witness"), options.name.as_deref()).map_err(
-            |error| match options.name {
-                None => Failure::from(error)
-                    .next("pass the witness's folder with --data, or create one with --name and --log"),
-                Some(_) => error.into(),
-            },
-        )?;
+    let open = || {
+        Folder::open(&context.data().join("witness"), options.name.as_deref()).map_err(|error| match options
+            .name
+        {
+            None => Failure::from(error)
+                .next("pass the witness's folder with --data, or create one with --name and --log"),
+            Some(_) => error.into(),
+        })
+    };
     match &options.command {
-        None => Box::pin(serve(context, folder, options)).await,
-        Some(Command::Status) => status(context, &folder).await,
-        Some(Command::Accept { id }) if folder.accept(*id).await? => {
-            status(context, &folder).await.map(|_| Exit::Done)
-        }
-        Some(Command::Accept { id }) => {
-            Err(Failure::no(format!("there is no alarm {id}")).next("see `bowline witness status`"))
-        }
-        Some(Command::Export { out, origin }) => export(context, &folder, out, origin.as_deref()).await,
+        None => Box::pin(serve(context, open()?, options)).await,
+        Some(Command::Status) => status::run(context, &open()?).await,
+        Some(Command::Accept { id }) => accept(context, &open()?, *id).await,
+        Some(Command::Verify { folder, log }) => verify::run(context, folder, log),
+        Some(Command::Export { out, origin }) => export(context, &open()?, out, origin.as_deref()).await,
     }
 }
 
@@ -202,50 +209,11 @@ async fn serve(context: &Context, folder: Folder, options: Options) -> Outcome {
     tokio::try_join!(serve_on(server, witness, shutdown.clone()), until_stopped).map(|_| Exit::Done)
 }
 
-async fn status(context: &Context, folder: &Folder) -> Outcome {
-    let (logs, alarms) = (folder.logs().await?, folder.alarms().await?);
-    let exit = if alarms.iter().all(|alarm| alarm.is_accepted) { Exit::Done } else { Exit::No };
-    if context.is_json() {
-        return output::line(&json!({ "key": folder.key(), "logs": logs, "alarms": alarms }).to_string())
-            .map(|()| exit);
+async fn accept(context: &Context, folder: &Folder, id: i64) -> Outcome {
+    if !folder.accept(id).await? {
+        return Err(Failure::no(format!("there is no alarm {id}")).next("see `bowline witness status`"));
     }
-    let logs = logs.iter().map(|log| {
-        (
-            "log",
-            format!(
-                "{}: cosigned size {}, monitored size {}",
-                log.origin,
-                or_dash(&log.cosigned_size),
-                or_dash(&log.monitored_size)
-            ),
-        )
-    });
-    output::fields(
-        [("key", folder.key().to_string())]
-            .into_iter()
-            .chain(logs)
-            .chain(alarms.is_empty().then(|| ("alarms", "none".to_owned()))),
-    )?;
-    for alarm in &alarms {
-        let state = if alarm.is_accepted { "accepted" } else { "OPEN" };
-        output::line(&format!(
-            "\nalarm {} ({state}): {} in {} at {}",
-            alarm.id, alarm.kind, alarm.origin, alarm.raised_at
-        ))?;
-        alarm
-            .message
-            .lines()
-            .try_for_each(|line| output::line(&format!("  {}", output::shown(line, usize::MAX))))?;
-        if let Some(evidence) = &alarm.evidence {
-            output::line(&format!("  signed statements: {}", evidence.display()))?;
-        }
-    }
-    if exit == Exit::No {
-        output::talk(
-            "a monitor cosigns again once you accept each open alarm with `bowline witness accept ID`",
-        );
-    }
-    Ok(exit)
+    status::run(context, folder).await.map(|_| Exit::Done)
 }
 
 async fn export(context: &Context, folder: &Folder, out: &Path, origin: Option<&str>) -> Outcome {
@@ -270,7 +238,7 @@ async fn export(context: &Context, folder: &Folder, out: &Path, origin: Option<&
     Ok(Exit::Done)
 }
 
-fn parse_log_key(text: &str) -> Result<NoteKey, bowline_tlog::Error> {
+pub(crate) fn parse_log_key(text: &str) -> Result<NoteKey, bowline_tlog::Error> {
     text.parse::<NoteKey>()?.of_kind(KeyKind::Log)
 }
 

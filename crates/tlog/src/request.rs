@@ -1,7 +1,9 @@
-//! The body of a witness's `add-checkpoint` request.
+//! Requests to a witness: the body of `add-checkpoint`, and the path of a log's checkpoints.
 
 use std::fmt;
 use std::str::FromStr;
+
+use sha2::{Digest as _, Sha256};
 
 use crate::{Error, NodeHash, SignedCheckpoint, decimal};
 
@@ -16,6 +18,11 @@ pub struct AddCheckpoint {
     pub proof: Vec<NodeHash>,
     /// The checkpoint.
     pub checkpoint: SignedCheckpoint,
+}
+
+/// The path segment under which a witness publishes a log's checkpoints.
+pub fn origin_hash(origin: &str) -> String {
+    Sha256::digest(origin).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl fmt::Display for AddCheckpoint {

@@ -5,15 +5,19 @@
 use std::path::PathBuf;
 
 use bowline_runtime::{Clock as _, SystemClock};
-use bowline_tlog::SignedCheckpoint;
+use bowline_tlog::{PrefixProof, SignedCheckpoint};
 use bowline_types::Timestamp;
 use rusqlite::OptionalExtension as _;
 use serde::Serialize;
 
+use crate::evidence::{FIRST_CHECKPOINT, PREFIX_PROOF, SECOND_CHECKPOINT, has_contradiction};
 use crate::folder::{Error, Folder, Tx};
 
 /// The findings that one alarm lists.
 const LINES_MAX: usize = 50;
+
+/// The subject of findings about two checkpoints.
+const CHECKPOINT: &str = "checkpoint";
 
 /// What an alarm is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +36,10 @@ pub enum AlarmKind {
     Restore,
     /// The monitor has not been current for too long.
     Stale,
+    /// The node serves a smaller log than it has signed before.
+    Rollback,
+    /// The witness rejected a signed checkpoint, but cannot prove that the log is at fault.
+    Conflict,
 }
 
 /// One alarm.
@@ -75,25 +83,49 @@ impl Finding {
         Self { kind, subject: subject.to_string(), message: message.to_string(), evidence: Vec::new() }
     }
 
-    pub(crate) fn of_checkpoints(first: Option<&SignedCheckpoint>, second: &SignedCheckpoint) -> Self {
-        let size = second.head().size;
-        let message = match first.map(|first| first.head().size) {
-            Some(earlier) => {
-                format!("the log's checkpoint of size {size} contradicts its earlier one of size {earlier}")
-            }
-            None => format!("the log's entries do not lead to its checkpoint of size {size}"),
-        };
-        let files = first.map(|first| ("first.checkpoint", first.to_string())).into_iter();
+    /// A finding that saves two checkpoints, in the order in which they were seen.
+    pub(crate) fn of_checkpoints(
+        kind: AlarmKind,
+        first: &SignedCheckpoint,
+        second: &SignedCheckpoint,
+        message: String,
+    ) -> Self {
+        let evidence = vec![(FIRST_CHECKPOINT, first.to_string()), (SECOND_CHECKPOINT, second.to_string())];
+        Self { evidence, ..Self::new(kind, CHECKPOINT, message) }
+    }
+
+    /// Two checkpoints that contradict each other. If their sizes differ, a third party also needs `prefix`.
+    pub(crate) fn of_fork(
+        first: &SignedCheckpoint,
+        second: &SignedCheckpoint,
+        prefix: Option<&PrefixProof>,
+    ) -> Self {
+        let message = format!(
+            "the log's checkpoint of size {} contradicts its earlier one of size {}",
+            second.head().size,
+            first.head().size
+        );
+        let mut finding = Self::of_checkpoints(AlarmKind::Fork, first, second, message);
+        finding.evidence.extend(prefix.map(|prefix| (PREFIX_PROOF, prefix.to_string())));
+        finding
+    }
+
+    /// The first checkpoint of a log whose entries have another root.
+    pub(crate) fn of_wrong_entries(checkpoint: &SignedCheckpoint) -> Self {
+        let message =
+            format!("the log's entries do not lead to its checkpoint of size {}", checkpoint.head().size);
         Self {
-            evidence: files.chain([("second.checkpoint", second.to_string())]).collect(),
-            ..Self::new(AlarmKind::Fork, "checkpoint", message)
+            evidence: vec![(SECOND_CHECKPOINT, checkpoint.to_string())],
+            ..Self::new(AlarmKind::Fork, CHECKPOINT, message)
         }
     }
 }
 
 impl Tx<'_> {
     pub(crate) fn raise(&self, Finding { kind, subject, message, evidence }: Finding) -> Result<(), Error> {
-        let (kind, origin) = (kind.name(), self.origin);
+        let is_checkpoint_fork = kind == AlarmKind::Fork && subject == CHECKPOINT;
+        let kind = kind.name();
+        let origin = self.origin;
         let select = "SELECT id, message FROM alarms WHERE origin = ?1 AND kind = ?2 AND subject = ?3 AND NOT is_accepted";
         let open: Option<(i64, String)> =
             self.sql.query_row(select, (origin, &kind, &subject), |row| row.try_into()).optional()?;
@@ -105,24 +137,42 @@ impl Tx<'_> {
                 )?;
                 tracing::error!(component = "witness", id, kind, message, "An alarm has a further finding");
             }
+            // The first finding may have come without a proof. Files that prove the fork are never replaced.
+            if is_checkpoint_fork && !has_contradiction(&self.folder.evidence_of(id)) {
+                self.save_evidence(id, &evidence)?;
+            }
             return Ok(());
         }
         let insert = "INSERT INTO alarms VALUES (NULL, ?1, ?2, ?3, ?4, ?5, false)";
         self.sql.execute(insert, (origin, &kind, subject, &message, SystemClock.now().micros()))?;
         let id = self.sql.last_insert_rowid();
-        let folder = self.folder.evidence_of(id);
-        for (name, content) in &evidence {
-            std::fs::create_dir_all(&folder).map_err(Error::folder)?;
-            bowline_durable::write_file(&folder.join(name), content.as_bytes()).map_err(Error::folder)?;
-            folder.ancestors().take(3).try_for_each(bowline_durable::sync_folder).map_err(Error::folder)?;
-        }
+        self.save_evidence(id, &evidence)?;
         tracing::error!(component = "witness", id, kind, message, "Alarm; see `bowline witness status`");
         Ok(())
+    }
+
+    /// Whether an open alarm has the files that prove a fork of checkpoints.
+    pub(crate) fn has_proven_fork(&self) -> Result<bool, Error> {
+        let select =
+            "SELECT id FROM alarms WHERE origin = ?1 AND kind = ?2 AND subject = ?3 AND NOT is_accepted";
+        let parameters = (self.origin, AlarmKind::Fork.name(), CHECKPOINT);
+        let id = self.sql.query_row(select, parameters, |row| row.get(0)).optional()?;
+        Ok(id.is_some_and(|id| has_contradiction(&self.folder.evidence_of(id))))
     }
 
     pub(crate) fn has_open_alarm(&self) -> Result<bool, Error> {
         let select = "SELECT EXISTS (SELECT 1 FROM alarms WHERE origin = ?1 AND NOT is_accepted)";
         Ok(self.sql.query_row(select, [self.origin], |row| row.get(0))?)
+    }
+
+    fn save_evidence(&self, id: i64, evidence: &[(&str, String)]) -> Result<(), Error> {
+        let folder = self.folder.evidence_of(id);
+        for (name, content) in evidence {
+            std::fs::create_dir_all(&folder).map_err(Error::folder)?;
+            bowline_durable::write_file(&folder.join(name), content.as_bytes()).map_err(Error::folder)?;
+            folder.ancestors().take(3).try_for_each(bowline_durable::sync_folder).map_err(Error::folder)?;
+        }
+        Ok(())
     }
 }
 

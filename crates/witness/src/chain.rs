@@ -9,15 +9,16 @@ use bowline_ves::{Commitment, Hash};
 use rusqlite::OptionalExtension as _;
 
 use crate::alarms::{AlarmKind, Finding};
+use crate::evidence::{FIRST_STATEMENT, SECOND_STATEMENT};
 use crate::folder::{Error, Tx};
 
 /// A commitment in the monitor's view of a chain.
-struct Link {
+pub(crate) struct Link {
     position: u64,
     index: u64,
     /// The last event that the chain covers up to here.
-    committed_end: u64,
-    commitment: Commitment,
+    pub(crate) committed_end: u64,
+    pub(crate) commitment: Commitment,
 }
 
 impl Tx<'_> {
@@ -108,7 +109,7 @@ impl Tx<'_> {
             format!("stream {stream}: the commitment of events {start} to {end} {problem}"),
         );
         for (name, link) in
-            earlier.map(|link| ("first.tlog-proof", link)).into_iter().chain([("second.tlog-proof", new)])
+            earlier.map(|link| (FIRST_STATEMENT, link)).into_iter().chain([(SECOND_STATEMENT, new)])
         {
             finding.evidence.push((name, self.proof_of(&link)?));
         }
@@ -125,7 +126,7 @@ impl Tx<'_> {
                     lost.commitment.sequence_start
                 );
                 self.raise(Finding {
-                    evidence: vec![("first.tlog-proof", earlier.proof_of(&lost)?)],
+                    evidence: vec![(FIRST_STATEMENT, earlier.proof_of(&lost)?)],
                     ..Finding::new(AlarmKind::Restore, &origin, message)
                 })?;
                 earlier.cut(stream, length)?;
@@ -152,10 +153,8 @@ impl Tx<'_> {
             let message = format!(
                 "stream {stream}: the commitment of events {start} to {end} replaces another one in the log {origin}"
             );
-            let evidence = vec![
-                ("first.tlog-proof", earlier.proof_of(&old)?),
-                ("second.tlog-proof", self.proof_of(new)?),
-            ];
+            let evidence =
+                vec![(FIRST_STATEMENT, earlier.proof_of(&old)?), (SECOND_STATEMENT, self.proof_of(new)?)];
             self.raise(Finding { evidence, ..Finding::new(AlarmKind::Fork, stream, message) })?;
             earlier.cut(stream, old.position.saturating_sub(1))?;
         }
@@ -177,7 +176,7 @@ impl Tx<'_> {
         self.find(stream, "chain_position >= ?3 ORDER BY chain_position", position)
     }
 
-    fn last(&self, stream: StreamId) -> Result<Option<Link>, Error> {
+    pub(crate) fn last(&self, stream: StreamId) -> Result<Option<Link>, Error> {
         self.find(stream, "chain_position >= ?3 ORDER BY chain_position DESC", 0)
     }
 

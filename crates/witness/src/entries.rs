@@ -4,7 +4,9 @@
 
 use std::io::Write;
 
-use bowline_tlog::{Entry, Frontier, Query, SignedCheckpoint, Statement, StoredHashes, TreeHead};
+use bowline_tlog::{
+    Entry, Frontier, PrefixProof, Query, SignedCheckpoint, Statement, StoredHashes, TreeHead,
+};
 use rusqlite::OptionalExtension as _;
 use serde_json::json;
 
@@ -45,6 +47,13 @@ impl Tx<'_> {
 
     pub(crate) fn head(&self, size: u64) -> Result<TreeHead, Error> {
         self.frontier(size)?.head().map_err(Error::folder)
+    }
+
+    /// The proof of how the first `size` entries begin.
+    pub(crate) fn prefix_proof(&self, old: u64, size: u64) -> Result<PrefixProof, Error> {
+        let query = Query::Consistency { old, size };
+        let path = query.evaluate(&self.hashes(query)?).map_err(Error::folder)?;
+        Ok(PrefixProof { root: self.head(old)?.root, path })
     }
 
     /// The next entries under a tag that have not been checked, up to `span` indexes apart and below `size`.

@@ -117,6 +117,7 @@ impl Folder {
             FORMAT => {}
             _ => return Err(Error::folder("a newer release has written it")),
         }
+        transaction.execute_batch(crate::streams::SCHEMA)?;
         let (stored, seed): (String, _) =
             transaction.query_row("SELECT name, seed FROM identity", (), |row| row.try_into())?;
         transaction.commit()?;
@@ -184,6 +185,12 @@ impl Tx<'_> {
     pub(crate) fn latest(&self, which: Latest) -> Result<Option<SignedCheckpoint>, Error> {
         let select = format!("SELECT {which:?} FROM logs WHERE origin = ?1");
         parse(self.sql.query_row(&select, [self.origin], |row| row.get(0)).optional()?.flatten())
+    }
+
+    /// The largest checkpoint that was cosigned or monitored.
+    pub(crate) fn largest(&self) -> Result<Option<SignedCheckpoint>, Error> {
+        let known = [self.latest(Latest::Monitored)?, self.latest(Latest::Cosigned)?];
+        Ok(known.into_iter().flatten().max_by_key(|checkpoint| checkpoint.head().size))
     }
 
     pub(crate) fn set_latest(&self, which: Latest, checkpoint: &SignedCheckpoint) -> Result<(), Error> {

@@ -7,11 +7,15 @@
 mod alarms;
 mod chain;
 mod entries;
+mod evidence;
 mod folder;
 mod monitor;
 mod protocol;
+mod streams;
 
 pub use alarms::{Alarm, AlarmKind};
+pub use evidence::{EvidenceError, Fork, LoggedCommitment, verify_fork};
 pub use folder::{Error, Folder, WitnessedLog};
 pub use monitor::{LogSource, Monitor};
 pub use protocol::{REQUEST_BYTES_MAX, Witness};
+pub use streams::StreamStatus;

@@ -3,10 +3,13 @@
 //! The node cannot hide an entry of those streams, because their tags are in the tree that it signs. All progress is stored, so a
 //! check may be dropped at any point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bowline_tlog::{Entry, NoteKey, SignedCheckpoint, Statement, TILE_WIDTH, Tile, restore_tag, stream_tag};
+use bowline_tlog::{
+    Entry, Frontier, NoteKey, PrefixProof, Query, SignedCheckpoint, Statement, StoredHashes, TILE_WIDTH,
+    Tile, TreeHead, restore_tag, stream_tag,
+};
 use bowline_types::StreamId;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
@@ -16,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::alarms::{AlarmKind, Finding};
 use crate::folder::{Error, Folder, Latest, Tx};
+use crate::streams::NO_COMMITMENT;
 
 /// The entries that one request for statements searches.
 const RANGE_ENTRIES: u64 = 1_024;
@@ -40,8 +44,18 @@ pub struct Monitor {
     log_keys: Vec<NoteKey>,
     streams: Vec<StreamId>,
     source: Box<dyn LogSource>,
-    /// Held during a check.
-    turn: Mutex<()>,
+    /// Locked during a check. It has the last tree whose entries were downloaded in order to prove a fork.
+    examined: Mutex<Option<TreeHead>>,
+}
+
+/// How a checkpoint relates to the monitor's entries.
+enum Adoption {
+    /// They lead to its root. This is the monitored size afterwards.
+    Consistent(u64),
+    /// They do not, and an alarm is open.
+    Contradicted,
+    /// The same, but only the node's version of the entries can prove that it contradicts this earlier checkpoint.
+    Unproven(SignedCheckpoint),
 }
 
 #[derive(Deserialize)]
@@ -73,7 +87,7 @@ impl Monitor {
                 Error::Usage("a monitor follows one log; pass only the keys of its present origin".to_owned())
             })?
             .to_owned();
-        Ok(Self { folder, origin, log_keys, streams, source, turn: Mutex::default() })
+        Ok(Self { folder, origin, log_keys, streams, source, examined: Mutex::default() })
     }
 
     pub(crate) fn origin(&self) -> &str {
@@ -83,6 +97,8 @@ impl Monitor {
     /// Polls the node until it is dropped. It raises an alarm once it has not been current for `stale_after`.
     pub async fn run(&self, interval: Duration, stale_after: Duration) {
         let (mut current_at, mut lengths, mut reported) = (Instant::now(), BTreeMap::new(), None);
+        let streams = self.streams.clone();
+        self.save_status(move |tx| tx.set_monitored(&streams)).await;
         loop {
             let polled = tokio::time::timeout(stale_after, self.poll(&mut lengths)).await;
             let problem = polled.map_or_else(
@@ -92,6 +108,8 @@ impl Monitor {
             if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
                 tracing::warn!(component = "witness", problem, "The monitor is not current; retrying");
             }
+            let saved = problem.clone();
+            self.save_status(move |tx| tx.set_polled(saved.as_deref())).await;
             match &problem {
                 None => current_at = Instant::now(),
                 Some(problem) if current_at.elapsed() >= stale_after => {
@@ -113,13 +131,35 @@ impl Monitor {
         }
     }
 
+    async fn save_status(&self, change: impl FnOnce(&Tx<'_>) -> Result<(), Error> + Send + 'static) {
+        if let Err(error) = self.folder.transact(&self.origin, change).await {
+            tracing::error!(component = "witness", %error, "Cannot save the monitor's status");
+        }
+    }
+
     /// Succeeds if the log has all commitments that the node named in an earlier poll. `lengths` are those that it awaits.
     async fn poll(&self, lengths: &mut BTreeMap<StreamId, u64>) -> Result<(), Error> {
+        // This is read first, because a checkpoint that is cosigned during the request may be newer than the response.
+        let largest = self.folder.transact(&self.origin, |tx| tx.largest()).await?;
         let note = String::from_utf8(self.source.get("checkpoint", &[]).await.map_err(Error::Source)?)
             .unwrap_or_default();
         let checkpoint =
             note.parse::<SignedCheckpoint>().and_then(|checkpoint| checkpoint.verified(&self.log_keys));
-        self.check(&checkpoint.map_err(|error| Error::Source(error.to_string()))?).await?;
+        let checkpoint = checkpoint.map_err(|error| Error::Source(error.to_string()))?;
+        if !self.check(&checkpoint).await? {
+            return Err(Error::Source("the node's checkpoint contradicts the log's entries".to_owned()));
+        }
+        if let Some(largest) = largest.filter(|largest| largest.head().size > checkpoint.head().size) {
+            let message = format!(
+                "the node serves a log of size {}, after it has signed one of size {}",
+                checkpoint.head().size,
+                largest.head().size
+            );
+            let finding =
+                Finding::of_checkpoints(AlarmKind::Rollback, &largest, &checkpoint, message.clone());
+            self.folder.transact(&self.origin, |tx| tx.raise(finding)).await?;
+            return Err(Error::Source(message));
+        }
         let mut behind = None;
         for &stream in &self.streams {
             let stated = self.statements(Some(stream), BEYOND_THE_LOG).await?.chain_length;
@@ -129,6 +169,9 @@ impl Monitor {
                     tx.check_length(stream, stated).and_then(|()| tx.chain_length(stream))
                 })
                 .await?;
+            if stated == 0 && logged == 0 && !lengths.contains_key(&stream) {
+                tracing::warn!(component = "witness", %stream, problem = NO_COMMITMENT, "A monitored stream is empty");
+            }
             let awaited = lengths.entry(stream).or_default();
             match (*awaited).min(stated) > logged {
                 true => behind = Some(stream),
@@ -142,27 +185,68 @@ impl Monitor {
 
     /// Checks everything up to a checkpoint whose signature is verified. Returns false if it contradicts the entries.
     pub(crate) async fn check(&self, checkpoint: &SignedCheckpoint) -> Result<bool, Error> {
-        let (_turn, size) = (self.turn.lock().await, checkpoint.head().size);
+        let mut examined = self.examined.lock().await;
+        let size = checkpoint.head().size;
         let mut count = self.folder.transact(&self.origin, |tx| tx.entry_count()).await?;
         while count < size {
             let tile = Tile::with_entry(count, size);
-            let bytes = self.source.get(&format!("tile/{tile}"), &[]).await.map_err(Error::Source)?;
-            let entries = tile
-                .decode_entries(&bytes)
-                .ok_or_else(|| Error::Source(format!("the tile {tile} is malformed")))?;
+            let entries = self.entries(tile).await?;
             count = self
                 .folder
                 .transact(&self.origin, move |tx| tx.append(tile.index * TILE_WIDTH, entries))
                 .await?;
         }
-        let checkpoint = checkpoint.clone();
-        let Some(size) = self.folder.transact(&self.origin, move |tx| adopt(tx, &checkpoint)).await? else {
-            return Ok(false);
+        let adopted = checkpoint.clone();
+        let size = match self.folder.transact(&self.origin, move |tx| adopt(tx, &adopted)).await? {
+            Adoption::Consistent(size) => size,
+            Adoption::Contradicted => return Ok(false),
+            Adoption::Unproven(earlier) => {
+                // The alarm is open already, so a node gains nothing by stalling this download.
+                if *examined != Some(checkpoint.head()) {
+                    self.prove_fork(&earlier, checkpoint).await?;
+                    *examined = Some(checkpoint.head());
+                }
+                return Ok(false);
+            }
         };
         for stream in &self.streams {
             self.check_tag(Some(*stream), size).await?;
         }
         self.check_tag(None, size).await.map(|()| true)
+    }
+
+    /// Downloads the larger tree again, in constant memory, and saves the proof that it does not begin with the smaller one.
+    async fn prove_fork(&self, smaller: &SignedCheckpoint, larger: &SignedCheckpoint) -> Result<(), Error> {
+        let size = larger.head().size;
+        let root = Query::Root { size: smaller.head().size };
+        let consistency = Query::Consistency { old: smaller.head().size, size };
+        let mut needed = BTreeSet::from_iter(root.rows().map_err(Error::folder)?);
+        needed.extend(consistency.rows().map_err(Error::folder)?);
+        let mut rows = StoredHashes::default();
+        let mut frontier = Frontier::default();
+        while frontier.size() < size {
+            for entry in self.entries(Tile::with_entry(frontier.size(), size)).await? {
+                let index = frontier.size();
+                let hashes = frontier.append(&entry).map_err(Error::folder)?;
+                if needed.contains(&index) {
+                    rows.0.insert(index, hashes);
+                }
+            }
+        }
+        let prefix = PrefixProof {
+            root: root.evaluate(&rows).map_err(Error::folder)?[0],
+            path: consistency.evaluate(&rows).map_err(Error::folder)?,
+        };
+        if prefix.separates(smaller.head(), larger.head()) {
+            let finding = Finding::of_fork(smaller, larger, Some(&prefix));
+            self.folder.transact(&self.origin, |tx| tx.raise(finding)).await?;
+        }
+        Ok(())
+    }
+
+    async fn entries(&self, tile: Tile) -> Result<Vec<Entry>, Error> {
+        let bytes = self.source.get(&format!("tile/{tile}"), &[]).await.map_err(Error::Source)?;
+        tile.decode_entries(&bytes).ok_or_else(|| Error::Source(format!("the tile {tile} is malformed")))
     }
 
     async fn check_tag(&self, stream: Option<StreamId>, size: u64) -> Result<(), Error> {
@@ -188,24 +272,47 @@ impl Monitor {
         if let Some(StreamId { tenant_id, store_id }) = stream {
             query.extend([("tenant_id", tenant_id.to_string()), ("store_id", store_id.to_string())]);
         }
-        let body = self.source.get("statements", &query).await.map_err(Error::Source)?;
+        let body = self.source.get("statements", &query).await.map_err(|problem| match stream {
+            Some(stream) => Error::Source(format!("cannot read stream {stream}: {problem}")),
+            None => Error::Source(problem),
+        })?;
         serde_json::from_slice(&body)
             .map_err(|error| Error::Source(format!("the node's statements are malformed: {error}")))
     }
 }
 
-/// Returns the monitored size afterwards, or `None` if the entries do not lead to the checkpoint's root.
-fn adopt(tx: &Tx<'_>, checkpoint: &SignedCheckpoint) -> Result<Option<u64>, Error> {
-    let (head, known) = (checkpoint.head(), tx.latest(Latest::Monitored)?);
+/// Makes a checkpoint the monitored one if it is the largest, and agrees with the entries and with what was cosigned.
+fn adopt(tx: &Tx<'_>, checkpoint: &SignedCheckpoint) -> Result<Adoption, Error> {
+    let head = checkpoint.head();
+    let known = tx.latest(Latest::Monitored)?;
     let known_size = known.as_ref().map(|known| known.head().size);
     if tx.head(head.size)? != head {
         tx.truncate(known_size.unwrap_or(0))?;
-        return tx.raise(Finding::of_checkpoints(known.as_ref(), checkpoint)).map(|()| None);
+        let Some(known) = known.filter(|known| known.head().size > 0) else {
+            return tx.raise(Finding::of_wrong_entries(checkpoint)).map(|()| Adoption::Contradicted);
+        };
+        let mut prefix = None;
+        if head.size < known.head().size {
+            prefix = Some(tx.prefix_proof(head.size, known.head().size)?);
+        }
+        tx.raise(Finding::of_fork(&known, checkpoint, prefix.as_ref()))?;
+        let is_proven = head.size <= known.head().size || tx.has_proven_fork()?;
+        return Ok(if is_proven { Adoption::Contradicted } else { Adoption::Unproven(known) });
+    }
+    // The witness may have cosigned this log before it began to monitor it.
+    if let Some(cosigned) = tx.latest(Latest::Cosigned)?
+        && cosigned.head().size <= head.size
+        && tx.head(cosigned.head().size)? != cosigned.head()
+    {
+        let prefix = tx.prefix_proof(cosigned.head().size, head.size)?;
+        tx.truncate(known_size.unwrap_or(0))?;
+        tx.raise(Finding::of_fork(&cosigned, checkpoint, Some(&prefix)))?;
+        return Ok(Adoption::Contradicted);
     }
     if known_size < Some(head.size) {
         tx.set_latest(Latest::Monitored, checkpoint)?;
     }
-    Ok(known_size.max(Some(head.size)))
+    Ok(Adoption::Consistent(head.size.max(known_size.unwrap_or(0))))
 }
 
 fn review(

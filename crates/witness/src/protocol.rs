@@ -1,6 +1,7 @@
-//! The witness protocol over HTTP: `add-checkpoint`, and the latest cosigned checkpoint for others to compare.
+//! The witness protocol over HTTP: `add-checkpoint`, and the witness's latest checkpoints for others to compare.
 //!
-//! Requests need no credential, because only a trusted log's signature changes anything.
+//! Requests need no credential, because only a trusted log's signature changes anything. Anybody can replay an old checkpoint
+//! or damage a proof, so a rejected request raises `fork` only if it proves one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bowline_runtime::{Clock as _, SystemClock};
-use bowline_tlog::{AddCheckpoint, NoteKey, SignedCheckpoint, TreeHead};
-use sha2::{Digest as _, Sha256};
+use bowline_tlog::{AddCheckpoint, NoteKey, PrefixProof, SignedCheckpoint, TreeHead, origin_hash};
 
 use crate::Monitor;
-use crate::alarms::Finding;
+use crate::alarms::{AlarmKind, Finding};
+use crate::evidence::contradict;
 use crate::folder::{Error, Folder, Latest, Tx};
 
 /// The size of a request's body.
@@ -43,12 +44,21 @@ enum Rejection {
     Status(StatusCode, String),
 }
 
+/// A request that does not continue the latest cosigned checkpoint.
+#[derive(Debug)]
+struct Mismatch {
+    rejection: Rejection,
+    /// Present if the request suggests a fork or a rollback, but does not prove it.
+    conflict: Option<Finding>,
+}
+
 impl Witness {
     /// The routes.
     pub fn into_router(self) -> Router {
         let routes = Router::new()
             .route("/add-checkpoint", post(add_checkpoint))
-            .route("/{log}/checkpoint", get(latest));
+            .route("/{log}/checkpoint", get(cosigned))
+            .route("/{log}/monitored-checkpoint", get(monitored));
         routes.layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX)).with_state(Arc::new(self))
     }
 
@@ -70,6 +80,13 @@ impl Witness {
         }
         Ok(AddCheckpoint { checkpoint, ..request })
     }
+
+    async fn latest(&self, log: &str, which: Latest) -> Result<String, Rejection> {
+        let unknown = || Rejection::new(StatusCode::NOT_FOUND, "this witness has no such checkpoint");
+        let key = self.log_keys.iter().find(|key| origin_hash(key.name()) == log).ok_or_else(unknown)?;
+        let checkpoint = self.folder.transact(key.name(), move |tx| tx.latest(which)).await?;
+        Ok(checkpoint.ok_or_else(unknown)?.to_string())
+    }
 }
 
 async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Bytes) -> Result<String, Rejection> {
@@ -78,7 +95,19 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Bytes) -> Res
     let monitor = witness.monitor.as_ref().filter(|monitor| monitor.origin() == origin);
     if let Some(monitor) = monitor {
         let early = request.clone();
-        folder.transact(&origin, move |tx| compare(tx, &early)).await??;
+        let size = request.checkpoint.head().size;
+        if let Err(mismatch) = folder.transact(&origin, move |tx| compare(tx, &early)).await? {
+            // An open alarm stops a monitor, so it settles a conflict by the entries whenever it can read them.
+            if let Some(conflict) = mismatch.conflict {
+                let checked = tokio::time::timeout(MONITOR_WAIT, monitor.check(&request.checkpoint)).await;
+                if !matches!(checked, Ok(Ok(_)))
+                    && folder.transact(&origin, move |tx| lacks_entries(tx, size)).await?
+                {
+                    folder.transact(&origin, |tx| tx.raise(conflict)).await?;
+                }
+            }
+            return Err(mismatch.rejection);
+        }
         match tokio::time::timeout(MONITOR_WAIT, monitor.check(&request.checkpoint)).await {
             Ok(Ok(true)) => {}
             Ok(Ok(false)) => return Err(Rejection::alarm()),
@@ -91,8 +120,14 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Bytes) -> Res
     }
     let is_monitored = monitor.is_some();
     let cosigned = folder.transact(&origin, move |tx| {
-        if let Err(rejection) = compare(tx, &request)? {
-            return Ok(Err(rejection));
+        if let Err(mismatch) = compare(tx, &request)? {
+            // A monitor has just found the checkpoint consistent, so another request has only overtaken this one.
+            if let Some(conflict) = mismatch.conflict
+                && !is_monitored
+            {
+                tx.raise(conflict)?;
+            }
+            return Ok(Err(mismatch.rejection));
         }
         if is_monitored && tx.has_open_alarm()? {
             return Ok(Err(Rejection::alarm()));
@@ -104,37 +139,66 @@ async fn add_checkpoint(State(witness): State<Arc<Witness>>, body: Bytes) -> Res
     cosigned.await?
 }
 
-/// Whether the request extends the latest cosigned checkpoint. Two roots of one size prove a fork, which is saved.
-fn compare(
-    tx: &Tx<'_>,
-    AddCheckpoint { old_size, proof, checkpoint }: &AddCheckpoint,
-) -> Result<Result<(), Rejection>, Error> {
+/// Whether the request extends the latest cosigned checkpoint. A fork that it proves is saved.
+fn compare(tx: &Tx<'_>, request: &AddCheckpoint) -> Result<Result<(), Mismatch>, Error> {
+    let AddCheckpoint { old_size, proof, checkpoint } = request;
     let latest = tx.latest(Latest::Cosigned)?;
-    let (old, new) = (latest.as_ref().map_or(TreeHead::EMPTY, SignedCheckpoint::head), checkpoint.head());
-    if latest.is_some() && old.size == new.size && old != new {
-        tx.raise(Finding::of_checkpoints(latest.as_ref(), checkpoint))?;
-    }
-    Ok(if *old_size != old.size {
-        Err(Rejection::OldSize(old.size))
+    let old = latest.as_ref().map_or(TreeHead::EMPTY, SignedCheckpoint::head);
+    let new = checkpoint.head();
+    let rejection = if *old_size != old.size {
+        Rejection::OldSize(old.size)
     } else if !new.extends(&old, proof) {
-        Err(Rejection::new(
+        Rejection::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "the checkpoint does not extend the last one that was cosigned",
-        ))
+        )
     } else {
-        Ok(())
-    })
+        return Ok(Ok(()));
+    };
+    // A log that has restarted asks with a wrong old size in order to learn the right one.
+    let is_inquiry = new == old || (new.size > old.size && *old_size != old.size);
+    let Some(latest) = latest.filter(|_| !is_inquiry) else {
+        return Ok(Err(Mismatch { rejection, conflict: None }));
+    };
+    tracing::warn!(
+        component = "witness",
+        origin = tx.origin,
+        size = new.size,
+        cosigned_size = old.size,
+        "Rejected a checkpoint that does not extend the last cosigned one"
+    );
+    let prefix = PrefixProof::implied_by(proof, old.size, new.size);
+    if contradict(old, new, prefix.as_ref()) {
+        tx.raise(Finding::of_fork(&latest, checkpoint, prefix.as_ref()))?;
+        return Ok(Err(Mismatch { rejection, conflict: None }));
+    }
+    let explanation = match new.size < old.size {
+        true => "the log has lost entries, or someone replayed an earlier checkpoint",
+        false => "the log has forked, or someone sent a wrong proof",
+    };
+    let message = format!(
+        "rejected a checkpoint of size {} after cosigning size {}: {explanation}",
+        new.size, old.size
+    );
+    let conflict = Finding::of_checkpoints(AlarmKind::Conflict, &latest, checkpoint, message);
+    Ok(Err(Mismatch { rejection, conflict: Some(conflict) }))
 }
 
-async fn latest(State(witness): State<Arc<Witness>>, Path(log): Path<String>) -> Result<String, Rejection> {
-    let unknown = || Rejection::new(StatusCode::NOT_FOUND, "no checkpoint of this log was cosigned");
-    let key = witness
-        .log_keys
-        .iter()
-        .find(|key| hex::encode(Sha256::digest(key.name())) == log)
-        .ok_or_else(unknown)?;
-    let checkpoint = witness.folder.transact(key.name(), |tx| tx.latest(Latest::Cosigned)).await?;
-    Ok(checkpoint.ok_or_else(unknown)?.to_string())
+/// Whether the monitor's verified entries end before `size`. If not, its polls cover a checkpoint of that size.
+fn lacks_entries(tx: &Tx<'_>, size: u64) -> Result<bool, Error> {
+    Ok(tx.latest(Latest::Monitored)?.is_none_or(|monitored| monitored.head().size < size))
+}
+
+async fn cosigned(State(witness): State<Arc<Witness>>, Path(log): Path<String>) -> Result<String, Rejection> {
+    witness.latest(&log, Latest::Cosigned).await
+}
+
+/// A monitor can be ahead of its last cosignature, and a restored node must not contradict that checkpoint either.
+async fn monitored(
+    State(witness): State<Arc<Witness>>,
+    Path(log): Path<String>,
+) -> Result<String, Rejection> {
+    witness.latest(&log, Latest::Monitored).await
 }
 
 impl Rejection {

@@ -1,6 +1,7 @@
 //! `bowline demo --witness`: an operator replaces an invoice and signs everything again, and a supplier's witness catches it.
 //!
-//! The operator needs no special tool: it goes back to an earlier copy of its whole data folder, which the node cannot notice.
+//! The operator needs no special tool: it goes back to an earlier copy of its whole data folder, and removes the witness from
+//! its settings, because the node would otherwise ask it and stop.
 //! Each step runs this binary with the command that a user would type.
 
 use std::fs;
@@ -61,15 +62,12 @@ async fn show(context: &Context, options: &Options, shutdown: &Shutdown) -> Resu
     let node = OwnNode::start(demo.config.clone()).await?;
     demo.config.api.port = node.url().port().unwrap_or_default();
     let (log_keys, sequencer_key) = within_time("the log's key", keys(&node)).await?;
-    let monitor = Monitor::new(
-        supplier.clone(),
-        log_keys.clone(),
-        vec![demo.stream],
-        Box::new(NodeSource(node.client()?)),
-    )?;
+    let log_key = log_keys[0].to_string();
+    let source = Box::new(NodeSource(node.client()?));
+    let monitor = Arc::new(Monitor::new(supplier.clone(), log_keys.clone(), vec![demo.stream], source)?);
     tokio::spawn(serve_on(
         server,
-        Witness { folder: supplier.clone(), log_keys, monitor: Some(Arc::new(monitor)) },
+        Witness { folder: supplier.clone(), log_keys, monitor: Some(Arc::clone(&monitor)) },
         shutdown.clone(),
     ));
     demo.print("The shop runs a log, and its supplier a witness. The supplier keeps this policy:")?;
@@ -83,16 +81,20 @@ async fn show(context: &Context, options: &Options, shutdown: &Shutdown) -> Resu
     demo.must(Exit::Done, &format!("{} --policy policy.txt", verify("genuine.ndjson"))).await?;
     node.leave(Ok(()), false, async {}).await?;
 
-    demo.print("\nThe shop goes back to an earlier copy of its data, and records 70 instead. Its own key signs that, too.")?;
+    demo.print("\nThe shop goes back to an earlier copy of its data, stops asking the witness, and records 70. Its own key signs that, too.")?;
+    demo.config.checkpoints.witnesses.clear();
     fs::remove_dir_all(&demo.config.data)
         .and_then(|()| fs::rename(demo.folder.join("earlier"), &demo.config.data))
         .map_err(cannot_write)?;
     let node = demo.record(70, "--checkpoint --out rewritten.ndjson").await?;
     demo.must(Exit::Done, &verify("rewritten.ndjson")).await?;
-    demo.print("\nBut the witness does not cosign a second history, and keeps both of the shop's signed checkpoints.")?;
+    demo.print("\nBut that history lacks the cosignature, and the supplier's monitor keeps both of the shop's signed checkpoints.")?;
     let caught = demo.must(Exit::No, &format!("{} --policy policy.txt", verify("rewritten.ndjson"))).await?;
-    let alarm = within_time("the witness's alarm", first_alarm(&supplier)).await?;
+    let alarm = within_time("the witness's alarm", first_alarm(&supplier, &monitor)).await?;
     demo.must(Exit::No, "witness status --data supplier").await?;
+    demo.print("\nAnyone who has the log's key can verify that evidence.")?;
+    demo.must(Exit::Done, &format!("witness verify supplier/witness/alarms/{} --log {log_key}", alarm.id))
+        .await?;
     node.leave(Ok(()), false, async {}).await?;
     if context.is_json() {
         return output::line(
@@ -169,12 +171,14 @@ async fn keys(node: &OwnNode) -> Result<(Vec<NoteKey>, String), Failure> {
     }
 }
 
-async fn first_alarm(witness: &Folder) -> Result<Alarm, Failure> {
+/// Lets the monitor poll the node until it raises an alarm.
+async fn first_alarm(witness: &Folder, monitor: &Monitor) -> Result<Alarm, Failure> {
+    let mut polling = Box::pin(monitor.run(POLL, WAIT_MAX));
     loop {
         if let Some(alarm) = witness.alarms().await?.pop() {
             return Ok(alarm);
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::timeout(POLL, &mut polling).await.ok();
     }
 }
 

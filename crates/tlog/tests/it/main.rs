@@ -5,8 +5,8 @@
 #![allow(clippy::unwrap_used)]
 
 use bowline_tlog::{
-    AddCheckpoint, Entry, Frontier, KeyKind, NoteSigner, Query, SignedCheckpoint, StoredHashes, Tile,
-    TileKind, TreeHead, WitnessPolicy,
+    AddCheckpoint, Entry, Frontier, KeyKind, NoteSigner, PrefixProof, Query, SignedCheckpoint, StoredHashes,
+    Tile, TileKind, TreeHead, WitnessPolicy,
 };
 use bowline_ves::SecretKey;
 use proptest::prelude::*;
@@ -38,6 +38,12 @@ proptest! {
         prop_assert!(head.extends(&earlier, &proof));
         let forked = TreeHead { root: TreeHead::EMPTY.root, ..earlier };
         prop_assert!(!head.extends(&forked, &proof));
+        if let Some(prefix) = PrefixProof::implied_by(&proof, old, head.size) {
+            prop_assert_eq!(&prefix.to_string().parse::<PrefixProof>().unwrap(), &prefix);
+            prop_assert!(prefix.separates(forked, head) && !prefix.separates(earlier, head));
+        } else {
+            prop_assert!(more == 0 || old.is_power_of_two());
+        }
         let mut resumed = Frontier::new(old, stored(Query::Root { size: old }));
         (old..head.size).for_each(|number| drop(resumed.append(&entry(number))));
         prop_assert_eq!(resumed.head().unwrap(), head);

@@ -13,13 +13,13 @@ use bowline_tlog::{
 };
 use bowline_types::StreamId;
 use bowline_ves::SecretKey;
-use bowline_witness::{Folder, LogSource, Monitor, Witness};
+use bowline_witness::{EvidenceError, Folder, Fork, LogSource, Monitor, Witness, verify_fork};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use tempfile::TempDir;
 use tower::ServiceExt as _;
 
-const ORIGIN: &str = "shop.example/log";
+pub(crate) const ORIGIN: &str = "shop.example/log";
 
 /// An entry, and the statement that the node shows for it.
 type Record = (Entry, Option<Statement>);
@@ -47,6 +47,11 @@ impl Log {
 
     pub(crate) fn with_new_origin() -> Self {
         Self(Arc::default(), "shop.example/log2")
+    }
+
+    /// Replaces the history with another one.
+    pub(crate) fn rewrite(&self, other: &Self) {
+        self.0.lock().unwrap().clone_from(&other.0.lock().unwrap());
     }
 
     pub(crate) fn push(&self, statement: &Statement) {
@@ -126,6 +131,12 @@ impl Counterparty {
             response.status().as_u16(),
             String::from_utf8(to_bytes(response.into_body(), 1 << 20).await.unwrap().to_vec()).unwrap(),
         )
+    }
+
+    /// Verifies the evidence of the latest alarm.
+    pub(crate) async fn verdict(&self) -> Result<Fork, EvidenceError> {
+        let evidence = self.folder.alarms().await.unwrap().pop().unwrap().evidence.unwrap();
+        verify_fork(&evidence, &[signer(ORIGIN, 1).key().clone()])
     }
 
     pub(crate) async fn alarm_kinds(&self) -> Vec<String> {

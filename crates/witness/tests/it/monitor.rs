@@ -10,7 +10,8 @@ use bowline_ves::{Commitment, Hash};
 
 use crate::log::{Counterparty, Log};
 
-const STREAM: StreamId = StreamId::new(TenantId::from_bytes([1; 16]), StoreId::from_bytes([2; 16]));
+pub(crate) const STREAM: StreamId =
+    StreamId::new(TenantId::from_bytes([1; 16]), StoreId::from_bytes([2; 16]));
 
 /// A commitment of two events.
 fn commitment(start: u64, prev_state_root: Hash, content: u8) -> Commitment {
@@ -65,6 +66,9 @@ async fn only_a_continued_chain_passes() {
         assert_eq!(witness.alarm_kinds().await, Vec::from_iter(kind), "{statement:?}");
         assert_eq!(status, if kind.is_some() { 503 } else { 200 });
         if kind.is_some() {
+            let is_proven = witness.folder.alarms().await.unwrap()[0].evidence.is_some()
+                && witness.verdict().await.is_ok();
+            assert_eq!(is_proven, kind == Some("fork"), "{statement:?}");
             assert_eq!(witness.submit(log.request(300)).await.0, 503);
             assert!(witness.folder.accept(1).await.unwrap());
             assert_eq!(witness.submit(log.request(300)).await.0, 200);
@@ -87,6 +91,56 @@ async fn a_fork_is_saved_with_both_statements() {
         assert!(checkpoint.head().includes(index, &statement.entry().unwrap(), &path));
         assert_eq!(saved, checkpoint.proof_file(&statement, index, &path));
     }
+
+    let second = evidence.join("second.tlog-proof");
+    let genuine = std::fs::read_to_string(&second).unwrap();
+    let repeated = std::fs::read_to_string(evidence.join("first.tlog-proof")).unwrap();
+    for forged in [genuine.replace("index 300", "index 298"), genuine.replace("\n301\n", "\n302\n"), repeated]
+    {
+        std::fs::write(&second, forged).unwrap();
+        assert!(witness.verdict().await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_smaller_log_is_a_rollback() {
+    let log = Log::of(&[1, 2, 3, 4, 5, 6, 7]);
+    let witness = Counterparty::new(Some((&log, STREAM)));
+    assert_eq!(witness.submit(log.request(0)).await.0, 200);
+    log.rewrite(&Log::of(&[1, 2, 3, 4, 5]));
+    assert_eq!(poll_until_alarm(&witness, 60_000).await, ["rollback"]);
+    assert!(witness.verdict().await.is_err());
+}
+
+#[tokio::test]
+async fn replayed_and_damaged_requests_do_not_stop_a_monitor() {
+    let (log, witness) = monitored().await;
+    let old = log.request(0);
+    log.push(&Statement::of(2, commitment(3, first().new_state_root, 2)));
+    let mut damaged = log.request(300);
+    damaged.proof.reverse();
+    assert_eq!(witness.submit(damaged).await.0, 422);
+    assert_eq!(witness.submit(log.request(300)).await.0, 200);
+    assert_eq!(witness.submit(old).await.0, 409);
+    assert!(witness.alarm_kinds().await.is_empty());
+}
+
+#[tokio::test]
+async fn the_head_follows_commitments_and_rewinds() {
+    let (log, witness) = monitored().await;
+    let head = async || {
+        let status = witness.folder.streams().await.unwrap().remove(0);
+        (status.stream, status.sequence_number, status.state_root.unwrap())
+    };
+    let next = commitment(3, first().new_state_root, 2);
+    log.push(&Statement::of(2, next.clone()));
+    witness.submit(log.request(300)).await;
+    assert_eq!(head().await, (STREAM, 4, next.new_state_root));
+
+    let StreamId { tenant_id, store_id } = STREAM;
+    log.push(&Statement::Rewind { tenant_id, store_id, chain_position: 1, epoch: None });
+    witness.submit(log.request(301)).await;
+    assert_eq!(head().await, (STREAM, 2, first().new_state_root));
 }
 
 #[tokio::test]
@@ -108,6 +162,7 @@ async fn entries_must_lead_to_the_signed_root() {
     let witness = Counterparty::new(Some((&Log::of(&[1, 2]), STREAM)));
     assert_eq!(witness.submit(Log::of(&[1, 3]).request(0)).await.0, 503);
     assert_eq!(witness.alarm_kinds().await, ["fork"]);
+    assert!(witness.verdict().await.is_err());
 }
 
 #[tokio::test]
@@ -116,7 +171,7 @@ async fn a_log_that_omits_a_commitment_becomes_stale() {
     assert_eq!(poll_until_alarm(&witness, 500).await, ["stale"]);
 }
 
-async fn poll_until_alarm(witness: &Counterparty, stale_after_ms: u64) -> Vec<String> {
+pub(crate) async fn poll_until_alarm(witness: &Counterparty, stale_after_ms: u64) -> Vec<String> {
     let alarm = async {
         while witness.alarm_kinds().await.is_empty() {
             tokio::time::sleep(Duration::from_millis(20)).await;

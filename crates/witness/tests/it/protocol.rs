@@ -35,7 +35,7 @@ async fn requests_get_the_protocols_status_codes() {
     ] {
         assert_eq!(witness.submit(&body).await.0, expected, "{body:.400}");
     }
-    assert!(witness.alarm_kinds().await.is_empty());
+    assert_eq!(witness.alarm_kinds().await, ["conflict", "fork"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
