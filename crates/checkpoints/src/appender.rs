@@ -1,7 +1,7 @@
 //! Appends new commitments to the log and signs its checkpoints, on the node that holds the lease.
 //!
 //! Entries are in the database and in the node's copy before their checkpoint is published. After a loss, the log states the
-//! restore and what it removed before any later commitment.
+//! restore and what it removed before any later commitment. Each term of the lease first compares the log with its witnesses.
 
 use std::time::Duration;
 
@@ -15,8 +15,10 @@ use bowline_store::features::{self, Feature};
 use bowline_store::{CommitmentOrigin, Lease, StoreError};
 use bowline_tlog::{Query, SignedCheckpoint, Statement};
 use bowline_types::StreamId;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::comparison::{Verdict, objection};
 use crate::log::Log;
 use crate::tables::{Batch, Cursor, LogRow, State};
 use crate::witnesses::{Collector, WitnessClient};
@@ -43,11 +45,14 @@ pub(crate) struct Appender<'l> {
     log: &'l Log,
     client: &'l WitnessClient,
     gathered_at: Instant,
+    /// Whether the witnesses were asked in this term, and since the last recovery.
+    is_compared: watch::Sender<bool>,
 }
 
 impl<'l> Appender<'l> {
     pub(crate) fn new(log: &'l Log, client: &'l WitnessClient, is_shared: bool) -> Self {
-        Self { log, client, gathered_at: Instant::now() + if is_shared { GATHERING } else { Duration::ZERO } }
+        let gathered_at = Instant::now() + if is_shared { GATHERING } else { Duration::ZERO };
+        Self { log, client, gathered_at, is_compared: watch::Sender::new(false) }
     }
 
     async fn keep_appending(&self) {
@@ -74,16 +79,28 @@ impl<'l> Appender<'l> {
         if !row.state.is_whole() || loss.as_ref().is_some_and(|loss| loss.stage != Stage::Recorded) {
             return Ok(Pass::Waiting);
         }
-        if row.version == 0 {
+        if row.state.signed.is_none() {
             features::require(&log.tables.engine, Feature::CHECKPOINT_LOG).await?;
-            log.add_key(&mut row, State { epoch: loss.as_ref().map(|loss| loss.id), ..State::default() })
-                .await?;
+            Box::pin(self.create(&mut row, loss.as_ref())).await?;
         }
-        if let Some(loss) = loss.filter(|loss| Some(loss.id) != row.state.epoch) {
-            if Instant::now() < self.gathered_at {
+        let unstated = loss.filter(|loss| Some(loss.id) != row.state.epoch);
+        if unstated.is_some() && Instant::now() < self.gathered_at {
+            return Ok(Pass::Waiting);
+        }
+        if unstated.is_some() || row.state.is_signed_outdated() {
+            self.is_compared.send_replace(false);
+        }
+        if !*self.is_compared.borrow() {
+            // Every entry so far is from before any loss, so this checkpoint contradicts none that was lost.
+            let checkpoint = Box::pin(self.publish(&mut row)).await?;
+            let verdicts = Box::pin(self.client.compare(log, &checkpoint)).await?;
+            if verdicts.iter().any(|verdict| matches!(verdict, Verdict::Proven)) {
                 return Ok(Pass::Waiting);
             }
-            Box::pin(self.append_restore(&mut row, loss)).await?;
+            if let Some(loss) = unstated {
+                Box::pin(self.append_restore(&mut row, loss, &verdicts)).await?;
+            }
+            self.is_compared.send_replace(true);
         }
         Box::pin(self.append_rewinds(&mut row)).await?;
         let appended = Box::pin(self.append_commitments(&mut row)).await;
@@ -91,22 +108,29 @@ impl<'l> Appender<'l> {
         Ok(if has_more { Pass::HasMore } else { Pass::Done })
     }
 
-    async fn append_restore(&self, row: &mut LogRow, loss: Epoch) -> Result<(), StoreError> {
-        let sizes = self.client.sizes(self.log, row.state.signed.as_ref()).await;
-        let size = row.state.size;
-        if let Some((witness, ahead)) =
-            sizes.iter().find_map(|(name, known)| Some((name, known.filter(|known| *known > size)?)))
-        {
-            return Err(StoreError::Internal(format!(
-                "the witness {witness} has cosigned {ahead} entries, but only {size} were recovered"
-            )));
+    /// Gives the log its first key, unless a restore has carried one over.
+    async fn create(&self, row: &mut LogRow, loss: Option<&Epoch>) -> Result<(), StoreError> {
+        if !self.log.verifier_keys(false).await?.is_empty() {
+            return Ok(());
         }
-        if loss.sources.is_empty() && (sizes.is_empty() || sizes.iter().any(|(_, known)| known.is_none())) {
-            let reason = match sizes.is_empty() {
-                true => "there is no witness to ask",
-                false => "every witness must confirm its size",
-            };
-            let problem = format!("nothing shows how long the log was before the restore; {reason}");
+        // Without a source, the lost history may have had a log of this origin, so the loss is treated as one of this log.
+        let preceding = loss.filter(|loss| !loss.sources.is_empty() || loss.accepted_by.is_some());
+        let mut state = row.state.clone();
+        if row.version == 0 {
+            state.epoch = preceding.map(|loss| loss.id);
+        }
+        self.log.add_key(row, state).await
+    }
+
+    async fn append_restore(
+        &self,
+        row: &mut LogRow,
+        loss: Epoch,
+        verdicts: &[Verdict],
+    ) -> Result<(), StoreError> {
+        if row.state.measured_epoch != Some(loss.id)
+            && let Some(problem) = objection(verdicts, self.log.config.quorum(), loss.accepted_by.is_some())
+        {
             return Err(StoreError::Internal(problem));
         }
         let mut batch = Batch::default();
@@ -173,7 +197,8 @@ impl<'l> Appender<'l> {
         Ok(count)
     }
 
-    async fn publish(&self, row: &mut LogRow) -> Result<(), StoreError> {
+    /// Signs all entries, and returns the checkpoint.
+    async fn publish(&self, row: &mut LogRow) -> Result<SignedCheckpoint, StoreError> {
         let (log, signers) = (self.log, self.log.signers().await?);
         if signers.is_empty() {
             return Err(StoreError::damaged("the checkpoint log has no key"));
@@ -181,7 +206,7 @@ impl<'l> Appender<'l> {
         let head = log.tables.head(row.state.size).await?;
         let checkpoint = SignedCheckpoint::sign(&log.origin, head, &signers).map_err(StoreError::damaged)?;
         if row.state.signed.as_ref() == Some(&checkpoint) {
-            return Ok(());
+            return Ok(checkpoint);
         }
         let mut copy = log.local_copy().await?;
         for old in row.state.signed.iter().map(SignedCheckpoint::head).chain([copy.head]) {
@@ -193,9 +218,9 @@ impl<'l> Appender<'l> {
             }
         }
         copy.extend(&log.tables, head).await?;
-        log.tables.save(row, State { signed: Some(checkpoint), ..row.state.clone() }).await?;
+        log.tables.save(row, State { signed: Some(checkpoint.clone()), ..row.state.clone() }).await?;
         log.signed.notify_one();
-        Ok(())
+        Ok(checkpoint)
     }
 
     /// Keeps a lasting problem for the doctor of every node. The store itself reports outages.
@@ -255,8 +280,13 @@ impl<'l> Appender<'l> {
 #[async_trait]
 impl Term for Appender<'_> {
     async fn lead(&mut self, _: &Lease) {
-        let collector = Collector::new(self.log, self.client);
-        tokio::join!(self.keep_appending(), self.keep_committing(), Box::pin(collector.run()));
+        self.is_compared.send_replace(false);
+        let collecting = async {
+            // Until then, the stored checkpoint may be one that a restore has brought back.
+            self.is_compared.subscribe().wait_for(|is_compared| *is_compared).await.map(drop).ok();
+            Box::pin(Collector::new(self.log, self.client).run()).await;
+        };
+        tokio::join!(self.keep_appending(), self.keep_committing(), collecting);
     }
 
     fn failed(&mut self, error: &StoreError) {

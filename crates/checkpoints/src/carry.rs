@@ -1,25 +1,25 @@
 //! Carries the log's keys and its last signed tree over a restore, and the replaced store's entries into the node's copy.
 //!
-//! Nodes copy only the two small tables continuously. The entries have their own copy, which grows by appending.
+//! Nodes copy only the small tables continuously. The entries have their own copy, which grows by appending.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_part::CarryOver;
 use bowline_store::StoreError;
-use bowline_store::continuity::{CarriedTable, Entry};
+use bowline_store::continuity::{CarriedTable, Entry, epochs};
 use bowline_tlog::{TILE_WIDTH, TreeHead};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::keys::{KEY_CHANGES, StoredKey};
 use crate::log::Log;
-use crate::tables::{HEAD_CHANGES, Record, Tables};
+use crate::tables::{HEAD_CHANGES, Record, State, Tables};
 
 /// The migration that creates the tables.
 const SINCE: i64 = 91;
 
-const KEYS: CarriedTable = CarriedTable {
+pub(crate) const KEYS: CarriedTable = CarriedTable {
     kind: "checkpoint_key",
     since: SINCE,
     changes: KEY_CHANGES,
@@ -47,6 +47,26 @@ const HEADS: CarriedTable = CarriedTable {
     },
 };
 
+/// The logs whose head can be trusted to be their last. A store that was itself restored qualifies only once its log has stated
+/// that loss; otherwise, restoring twice would turn a backup into a source.
+pub(crate) const COMPLETE: CarriedTable = CarriedTable {
+    kind: "checkpoint_complete",
+    since: SINCE,
+    changes: HEAD_CHANGES,
+    sqlite: "SELECT hex(log_id) FROM checkpoint_logs
+         WHERE NOT EXISTS (SELECT 1 FROM continuity_entries WHERE kind = 'restored') AND (state ->> 'epoch') IS (
+             SELECT details ->> 'id' FROM log_epochs WHERE details ->> 'cause' IN ('restore', 'reload', 'rewind')
+             ORDER BY number DESC LIMIT 1)",
+    postgres: "SELECT log_id::text FROM checkpoint_logs
+         WHERE NOT EXISTS (SELECT 1 FROM continuity_entries WHERE kind = 'restored') AND (state::json ->> 'epoch') IS NOT DISTINCT FROM (
+             SELECT details::json ->> 'id' FROM log_epochs WHERE details::json ->> 'cause' IN ('restore', 'reload', 'rewind')
+             ORDER BY number DESC LIMIT 1)",
+    entry: |row| {
+        let log_id: Uuid = serde_json::from_value(row.into())?;
+        Ok(Entry::new(log_id, 1, log_id))
+    },
+};
+
 /// What a restore reads from the store that it replaces, in addition to the carried tables.
 pub const REPLACED_ENTRIES: CarriedTable = CarriedTable {
     kind: "checkpoint_entry",
@@ -64,7 +84,7 @@ pub const REPLACED_ENTRIES: CarriedTable = CarriedTable {
     },
 };
 
-pub(crate) const TABLES: &[CarriedTable] = &[KEYS, HEADS];
+pub(crate) const TABLES: &[CarriedTable] = &[KEYS, HEADS, COMPLETE];
 
 #[derive(Debug)]
 pub(crate) struct LogCarrier {
@@ -84,6 +104,25 @@ struct Supply {
 impl LogCarrier {
     pub(crate) fn new(log: Arc<Log>) -> Self {
         Self { log, supply: Mutex::default() }
+    }
+
+    /// Notes that the carried head, which was applied before, is the last one from before the latest loss.
+    async fn set_measured(&self, tables: &Tables) -> Result<(), StoreError> {
+        let measured_epoch =
+            epochs::status(self.log.line.store.as_ref()).await?.last_loss().map(|loss| loss.id);
+        // Another node's appender may be at work.
+        loop {
+            let mut row = tables.read().await?;
+            if [row.state.measured_epoch, row.state.epoch].contains(&measured_epoch) {
+                return Ok(());
+            }
+            let version = row.version;
+            let state = State { measured_epoch, ..row.state.clone() };
+            let saved = tables.save(&mut row, state).await;
+            if saved.is_ok() || tables.read().await?.version == version {
+                return saved;
+            }
+        }
     }
 
     /// Entries arrive in order, and after the head.
@@ -112,25 +151,18 @@ impl LogCarrier {
 #[async_trait]
 impl CarryOver for LogCarrier {
     fn tables(&self) -> &'static [CarriedTable] {
-        &[KEYS, HEADS, REPLACED_ENTRIES]
+        &[KEYS, HEADS, COMPLETE, REPLACED_ENTRIES]
     }
 
     async fn apply(&self, kind: &str, entry: &Entry) -> Result<(), StoreError> {
         let engine = self.log.tables.engine.clone();
         if kind == KEYS.kind {
-            entry.parse::<StoredKey>()?.upsert().write(&engine).await.map(drop)
+            self.log.carry_key(entry.parse()?).await
         } else if kind == HEADS.kind {
             let (log_id, head) = entry.parse()?;
-            let tables = Tables { engine, log_id };
-            // Another node's appender may be at work.
-            loop {
-                let mut row = tables.read().await?;
-                let version = row.version;
-                let required = tables.require(&mut row, head).await;
-                if required.is_ok() || tables.read().await?.version == version {
-                    return required;
-                }
-            }
+            Tables { engine, log_id }.require_latest(head).await
+        } else if kind == COMPLETE.kind {
+            self.set_measured(&Tables { engine, log_id: entry.parse()? }).await
         } else {
             let (log_id, index, record): (Uuid, u64, Record) = entry.parse()?;
             if log_id == self.log.tables.log_id { self.supply(index, record).await } else { Ok(()) }

@@ -56,7 +56,7 @@ impl Log {
         Ok(CheckpointStatus {
             origin: Some(self.origin.clone()),
             keys: self.verifier_keys(false).await?.iter().map(ToString::to_string).collect(),
-            size: row.state.signed.as_ref().map_or(0, |signed| signed.head().size),
+            size: row.state.signed_size(),
             witnessed_size: self.witnessed(&row).map(|checkpoint| checkpoint.head().size),
             quorum: self.config.quorum(),
             witnesses: self.witnesses(&row),
@@ -84,12 +84,14 @@ impl Log {
 
 fn problem(state: &State) -> Option<String> {
     match state.required {
-        _ if state.is_forked => {
-            Some("the database contradicts a checkpoint that was signed earlier".to_owned())
-        }
-        Some(required) => {
-            Some(format!("the database has {} of the {} entries that were signed", state.size, required.size))
-        }
+        _ if state.is_forked => Some(
+            "the database contradicts a checkpoint that was signed earlier; set a new checkpoints.origin"
+                .to_owned(),
+        ),
+        Some(required) => Some(format!(
+            "the database has {} of the {} entries that were signed; start the other nodes, or run `bowline checkpoints recover`",
+            state.size, required.size
+        )),
         None => state.problem.clone(),
     }
 }
@@ -108,7 +110,8 @@ fn judge(facts: &Fact<CheckpointStatus>) -> Finding {
         .filter_map(|witness| Some(format!("{}: {}", witness.name, witness.problem.as_ref()?)));
     let failing: Vec<_> = failing.collect();
     let finding = if let Some(problem) = &status.problem {
-        let fix = "after a restore, start the other nodes or run `bowline checkpoints recover`; as a last resort, set a new checkpoints.origin";
+        let fix =
+            "see After a restore in docs/guides/witnesses.md; as a last resort, set a new checkpoints.origin";
         Finding::fail(format!("the log has stopped: {problem}"), fix)
     } else if status.lag_secs > LAG_SECS_MAX {
         Finding::warn(

@@ -1,10 +1,13 @@
 //! The log's signing keys, which all nodes share through the database.
 //!
 //! During a rotation every key that is not retired signs. A retired key stays, because earlier checkpoints name it.
+//! A restore keeps the log's newer keys but returns to the backup's secrets key, so those keys are encrypted again.
 
-use bowline_runtime::RotatingKey;
+use std::path::{Path, PathBuf};
+
+use bowline_runtime::{RotatingKey, Sealer};
 use bowline_store::sealed_columns::{SealedColumn, Statements};
-use bowline_store::sql::{Statement, sql};
+use bowline_store::sql::{Row, Statement, sql};
 use bowline_store::{ChangeKind, StoreError};
 use bowline_tlog::{KeyKind, NoteKey, NoteSigner};
 use bowline_ves::{AgentPublicKey, SecretKey};
@@ -16,6 +19,15 @@ use crate::tables::{LogRow, State};
 
 pub(crate) const KEY_CHANGES: ChangeKind = ChangeKind::new("checkpoint_keys");
 
+/// Every secrets key that a rotation has introduced on this node, including those that a restore has undone.
+#[derive(Debug, Clone)]
+pub struct RotatedKeys {
+    /// The data folder.
+    pub data: PathBuf,
+    /// Reads them from that folder.
+    pub read: fn(&Path) -> Vec<[u8; 32]>,
+}
+
 /// One row of `checkpoint_keys`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredKey {
@@ -24,11 +36,29 @@ pub(crate) struct StoredKey {
     pub(crate) public_key: [u8; 32],
     #[serde(with = "hex_text")]
     sealed_key: Vec<u8>,
-    generation: i64,
+    pub(crate) generation: i64,
     pub(crate) is_retired: bool,
 }
 
 impl StoredKey {
+    pub(crate) fn of_row(row: &Row) -> Result<Self, StoreError> {
+        Ok(Self {
+            log_id: row.get("log_id")?,
+            public_key: row.get("public_key")?,
+            sealed_key: row.get("sealed_key")?,
+            generation: row.get("generation")?,
+            is_retired: row.get("is_retired")?,
+        })
+    }
+
+    /// The private key, if one of these secrets keys decrypts it.
+    pub(crate) fn open_under(&self, secrets_keys: &[[u8; 32]]) -> Option<SecretKey> {
+        let seed = secrets_keys
+            .iter()
+            .find_map(|key| Sealer::new(key).open(&self.sealed_key, &self.public_key).ok())?;
+        Some(SecretKey::from_seed(seed[..].try_into().ok()?))
+    }
+
     /// Inserts it, or retires it. Nothing brings a retired key back.
     pub(crate) fn upsert(self) -> Statement {
         let upsert = sql("INSERT INTO checkpoint_keys AS k VALUES ($1, $2, $3, $4, $5)
@@ -47,16 +77,7 @@ impl Log {
     pub(crate) async fn keys(&self) -> Result<Vec<StoredKey>, StoreError> {
         let select = sql("SELECT * FROM checkpoint_keys WHERE log_id = $1 ORDER BY generation, public_key");
         let rows = select.bind(self.tables.log_id).read(&self.tables.engine).await?;
-        let key = |row: &bowline_store::sql::Row| {
-            Ok(StoredKey {
-                log_id: self.tables.log_id,
-                public_key: row.get("public_key")?,
-                sealed_key: row.get("sealed_key")?,
-                generation: row.get("generation")?,
-                is_retired: row.get("is_retired")?,
-            })
-        };
-        rows.iter().map(key).collect()
+        rows.iter().map(StoredKey::of_row).collect()
     }
 
     /// The verifier keys, oldest first.
@@ -68,20 +89,46 @@ impl Log {
         self.keys().await?.into_iter().filter(|key| with_retired || !key.is_retired).map(named).collect()
     }
 
+    /// The keys that sign. An older one that cannot be decrypted is left out, so that a rotation can replace it.
     pub(crate) async fn signers(&self) -> Result<Vec<NoteSigner>, StoreError> {
-        let open = |key: StoredKey| {
-            let seed = self
-                .secrets_key
-                .open(&key.sealed_key, &key.public_key)
-                .ok()
-                .and_then(|seed| seed[..].try_into().ok());
-            let seed = seed.ok_or_else(|| {
-                StoreError::Internal("this node's secrets key does not decrypt the log's key".to_owned())
-            })?;
-            NoteSigner::new(&self.origin, KeyKind::Log, SecretKey::from_seed(seed))
-                .map_err(StoreError::damaged)
-        };
-        self.keys().await?.into_iter().filter(|key| !key.is_retired).map(open).collect()
+        let mut active = self.keys().await?;
+        active.retain(|key| !key.is_retired);
+        let mut signers = Vec::new();
+        for (index, key) in active.iter().enumerate() {
+            match self.open_or_repair(key).await? {
+                Some(secret) => signers
+                    .push(NoteSigner::new(&self.origin, KeyKind::Log, secret).map_err(StoreError::damaged)?),
+                None if index + 1 < active.len() => {}
+                None => {
+                    let problem = "this node's secrets key does not decrypt the log's key; \
+                        supply the right one, or replace the log's key with `bowline checkpoints rotate-key`";
+                    return Err(StoreError::Internal(problem.to_owned()));
+                }
+            }
+        }
+        Ok(signers)
+    }
+
+    /// Whether the log has a newest key that this node cannot decrypt.
+    pub(crate) async fn is_newest_key_lost(&self) -> Result<bool, StoreError> {
+        match self.keys().await?.iter().rfind(|key| !key.is_retired) {
+            Some(newest) => Ok(self.open_or_repair(newest).await?.is_none()),
+            None => Ok(false),
+        }
+    }
+
+    /// Adds or retires a key that the restored database may not know.
+    pub(crate) async fn carry_key(&self, carried: StoredKey) -> Result<(), StoreError> {
+        carried.clone().upsert().write(&self.tables.engine).await?;
+        let stored = self.keys().await?.into_iter().find(|key| key.public_key == carried.public_key);
+        // The settings may have only the secrets key that replaced the backup's.
+        if let Some(stored) = stored
+            && self.open_or_repair(&stored).await?.is_none()
+            && let Some(secret) = self.open(&carried).or_else(|| self.open_under_rotated(&carried))
+        {
+            self.reseal(&stored, &secret).await?;
+        }
+        Ok(())
     }
 
     /// Adds a key, and replaces the state.
@@ -99,7 +146,7 @@ impl Log {
         self.tables.save_with(row, state, vec![key.upsert()], Some(KEY_CHANGES)).await
     }
 
-    /// Adds a second key unless there is one, or with `is_finishing` retires all but the newest.
+    /// Adds a key unless there is a usable second one, or with `is_finishing` retires all but the newest.
     pub(crate) async fn rotate(&self, is_finishing: bool) -> Result<(), StoreError> {
         let (mut row, mut active) = (self.tables.read().await?, self.keys().await?);
         active.retain(|key| !key.is_retired);
@@ -110,12 +157,41 @@ impl Log {
         if is_finishing {
             let retirements = active.into_iter().map(|key| StoredKey { is_retired: true, ..key }.upsert());
             self.tables.save_with(&mut row, state, retirements.collect(), Some(KEY_CHANGES)).await?;
-        } else if active.is_empty() {
+        } else if active.is_empty() || self.is_newest_key_lost().await? {
             self.add_key(&mut row, state).await?;
         }
         self.tables.engine.continuity().until_copied().await;
         self.wake.notify_one();
         Ok(())
+    }
+
+    /// Decrypts a key. One that is under an undone secrets key is stored under the present one, which every node has.
+    async fn open_or_repair(&self, key: &StoredKey) -> Result<Option<SecretKey>, StoreError> {
+        if let Some(secret) = self.open(key) {
+            return Ok(Some(secret));
+        }
+        let Some(secret) = self.open_under_rotated(key) else { return Ok(None) };
+        self.reseal(key, &secret).await?;
+        Ok(Some(secret))
+    }
+
+    fn open(&self, key: &StoredKey) -> Option<SecretKey> {
+        let seed = self.secrets_key.open(&key.sealed_key, &key.public_key).ok()?;
+        Some(SecretKey::from_seed(seed[..].try_into().ok()?))
+    }
+
+    fn open_under_rotated(&self, key: &StoredKey) -> Option<SecretKey> {
+        key.open_under(&(self.rotated_keys.read)(&self.rotated_keys.data))
+    }
+
+    async fn reseal(&self, key: &StoredKey, secret: &SecretKey) -> Result<(), StoreError> {
+        let sealed = self.secrets_key.seal(&secret.seed(), &key.public_key);
+        let update = sql("UPDATE checkpoint_keys SET sealed_key = $4 WHERE log_id = $1 AND public_key = $2 AND sealed_key = $3")
+            .bind(key.log_id)
+            .bind(&key.public_key[..])
+            .bind(&key.sealed_key[..])
+            .bind(sealed.map_err(|error| StoreError::Internal(error.to_string()))?);
+        update.write(&self.tables.engine).await.map(drop)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The checkpoint log: one append-only Merkle tree of all commitments, whose checkpoints independent witnesses cosign.
 //!
 //! One node at a time appends and signs (`appender`) and collects cosignatures (`witnesses`); appends of events never wait for
-//! either. The log never rewinds: every node keeps a copy outside the database, from which it recovers after a loss (`recovery`).
+//! either. The log never rewinds: every node keeps a copy outside the database, from which it recovers after a loss (`recovery`),
+//! and it stops if a witness shows that it was longer (`comparison`).
 
 // Only the unit tests generate OpenAPI documents; the binary embeds their output.
 #[cfg(not(test))]
@@ -9,6 +10,7 @@ extern crate bowline_route_macros as utoipa;
 
 mod appender;
 mod carry;
+mod comparison;
 mod config;
 mod health;
 mod keys;
@@ -17,13 +19,16 @@ mod log;
 mod part;
 mod recovery;
 pub mod responses;
+mod restored;
 mod routes;
 mod tables;
 mod witnesses;
 
 pub use carry::REPLACED_ENTRIES;
 pub use config::{Config, WitnessConfig};
+pub use keys::RotatedKeys;
 pub use part::CheckpointsPart;
+pub use restored::RestoredLogs;
 
 /// A read-only API key that is limited to this store can monitor all streams of its tenant, and read none of their events.
 pub const MONITOR_STORE: bowline_types::StoreId = bowline_types::StoreId::from_bytes(*b"checkpoint-watch");

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::Config;
+use crate::keys::RotatedKeys;
 use crate::local_copy::LocalCopy;
 use crate::tables::{LogRow, Tables};
 
@@ -30,6 +31,7 @@ pub(crate) struct Log {
     pub(crate) origin: String,
     pub(crate) tables: Tables,
     pub(crate) secrets_key: RotatingKey,
+    pub(crate) rotated_keys: RotatedKeys,
     pub(crate) copy_file: PathBuf,
     /// Opened on first use, because that checks the whole file.
     pub(crate) copy: Mutex<Option<LocalCopy>>,
@@ -37,6 +39,11 @@ pub(crate) struct Log {
     pub(crate) wake: Notify,
     /// Ends the wait of the task that collects cosignatures.
     pub(crate) signed: Notify,
+}
+
+/// The key of a log's rows.
+pub(crate) fn log_id(origin: &str) -> Uuid {
+    Uuid::new_v5(&Uuid::NAMESPACE_URL, origin.as_bytes())
 }
 
 impl std::fmt::Debug for Log {
@@ -51,16 +58,18 @@ impl Log {
         line: &bowline_line::Handle,
         config: &Config,
         secrets_key: RotatingKey,
+        rotated_keys: RotatedKeys,
         folder: &Path,
     ) -> Option<Self> {
         let origin = config.origin.clone()?;
-        let log_id = Uuid::new_v5(&Uuid::NAMESPACE_URL, origin.as_bytes());
+        let log_id = log_id(&origin);
         Some(Self {
             tables: Tables { engine: line.store.engine(), log_id },
             line: line.clone(),
             config: config.clone(),
             origin,
             secrets_key,
+            rotated_keys,
             copy_file: folder.join(format!("checkpoints-{log_id}.db")),
             copy: Mutex::default(),
             wake: Notify::new(),

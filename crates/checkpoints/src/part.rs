@@ -23,7 +23,7 @@ use crate::health::{CHECKS, declare_metrics};
 use crate::log::Log;
 use crate::routes::{LogRoutes, routes};
 use crate::witnesses::WitnessClient;
-use crate::{Config, keys};
+use crate::{Config, RotatedKeys, keys};
 
 const NAME: &str = "checkpoints";
 
@@ -37,13 +37,19 @@ const LEASE_TTL: Duration = Duration::from_secs(12);
 pub struct CheckpointsPart {
     config: Config,
     secrets_key: Option<Secret>,
+    rotated_keys: RotatedKeys,
     folder: PathBuf,
 }
 
 impl CheckpointsPart {
     /// Takes the setting `triggers.secrets_key`, and an existing folder that restores never replace.
-    pub fn new(config: Config, secrets_key: Option<Secret>, folder: PathBuf) -> Self {
-        Self { config, secrets_key, folder }
+    pub fn new(
+        config: Config,
+        secrets_key: Option<Secret>,
+        rotated_keys: RotatedKeys,
+        folder: PathBuf,
+    ) -> Self {
+        Self { config, secrets_key, rotated_keys, folder }
     }
 }
 
@@ -95,7 +101,9 @@ impl Part for CheckpointsPart {
             .map_err(|problem| PartError::Setting(format!("triggers.secrets_key {problem}")))?;
         let key = line.secrets_keys.derive(key, std::convert::identity);
         built.sealed_columns = vec![keys::sealed_keys(key.clone())];
-        let Some(log) = Log::new(line, &self.config, key, &self.folder).map(Arc::new) else {
+        let Some(log) =
+            Log::new(line, &self.config, key, self.rotated_keys.clone(), &self.folder).map(Arc::new)
+        else {
             return Ok(built);
         };
         line.checkpoints.attach(&(Arc::clone(&log) as Arc<dyn CheckpointLog>));

@@ -24,6 +24,18 @@ impl Tables {
         }
         if state == row.state { Ok(()) } else { self.save(row, state).await }
     }
+
+    /// [`Self::require`] while an appender may be at work.
+    pub(crate) async fn require_latest(&self, head: TreeHead) -> Result<(), StoreError> {
+        loop {
+            let mut row = self.read().await?;
+            let version = row.version;
+            let required = self.require(&mut row, head).await;
+            if required.is_ok() || self.read().await?.version == version {
+                return required;
+            }
+        }
+    }
 }
 
 impl Log {
@@ -48,6 +60,20 @@ impl Log {
             copy.extend(&self.tables, signed.head()).await?;
         }
         Ok(row)
+    }
+
+    /// The log's row, or `None` while a larger checkpoint is being recovered. A monitor would report the smaller one as a rollback.
+    ///
+    /// If this node cannot recover it, the rollback is real, and the row is returned.
+    pub(crate) async fn read_unless_recovering(&self) -> Result<Option<LogRow>, StoreError> {
+        // The appender holds the lock from extending the copy until it has saved the checkpoint, so the row is never older.
+        let copied_size = self.local_copy().await.map_or(0, |copy| copy.head.size);
+        let row = self.tables.read().await?;
+        let is_recovering = match row.state.required {
+            Some(required) => self.local_copy().await?.has(required.size - 1).await?,
+            None => row.state.is_signed_outdated() || copied_size > row.state.signed_size(),
+        };
+        Ok((row.state.is_forked || !is_recovering).then_some(row))
     }
 
     async fn can_recover(&self, copy: &LocalCopy, size: u64, required: TreeHead) -> Result<bool, StoreError> {
@@ -94,7 +120,11 @@ impl Log {
                 return Err(StoreError::damaged("the node's copy of the checkpoint log has changed"));
             }
             let is_last = row.state.size + batch.records.len() as u64 == required.size;
-            let state = State { required: (!is_last).then_some(required), ..row.state.clone() };
+            let state = State {
+                required: (!is_last).then_some(required),
+                recovered_size: required.size,
+                ..row.state.clone()
+            };
             self.tables.append(row, state, batch).await?;
         }
         Ok(())

@@ -10,7 +10,9 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use bowline_http::{ApiError, JsonBody, Params, PathParams, Principal, Routes, routes};
 use bowline_store::Permission;
-use bowline_tlog::{Query, SignedCheckpoint, TILE_WIDTH, Tile, TileKind, restore_tag, stream_tag};
+use bowline_tlog::{
+    KeyKind, NoteKey, Query, SignedCheckpoint, TILE_WIDTH, Tile, TileKind, restore_tag, stream_tag,
+};
 use bowline_types::{Code, StoreId, StreamId, TenantId};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -70,7 +72,9 @@ async fn checkpoint(
     principal: Principal,
 ) -> Result<impl IntoResponse, ApiError> {
     principal.require(Permission::Read)?;
-    let row = state.log()?.tables.read().await?;
+    let row = Box::pin(state.log()?.read_unless_recovering()).await?.ok_or_else(|| {
+        ApiError::new(Code::ServiceUnavailable, "the checkpoint log is recovering from a loss of data")
+    })?;
     let signed = row
         .state
         .signed
@@ -95,7 +99,7 @@ async fn tile(
 ) -> Result<impl IntoResponse, ApiError> {
     principal.require(Permission::Read)?;
     let tables = &state.log()?.tables;
-    let size = tables.read().await?.state.signed.map_or(0, |signed| signed.head().size);
+    let size = tables.read().await?.state.signed_size();
     let tile = Tile::parse(&path).filter(|tile| tile.size_min() <= size);
     let Tile { kind, index, width } =
         tile.ok_or_else(|| ApiError::new(Code::ResourceNotFound, "the log has no such tile"))?;
@@ -189,6 +193,12 @@ async fn rotate_key(
 ) -> Result<Json<CheckpointStatus>, ApiError> {
     principal.require_everything()?;
     let log = state.log()?;
+    if request.finish && log.is_newest_key_lost().await? {
+        return Err(ApiError::field(
+            "finish",
+            "would leave only a key that this node cannot decrypt; add another key first",
+        ));
+    }
     Box::pin(log.rotate(request.finish)).await?;
     Ok(Json(Box::pin(log.status()).await?))
 }
@@ -199,6 +209,9 @@ struct CheckpointRecoveryRequest {
     /// A checkpoint of this log.
     #[serde(default)]
     checkpoint: String,
+    /// The verifier key that signed it, if the restore has lost that key.
+    #[serde(default)]
+    log_key: Option<String>,
     /// The index of the first record.
     #[serde(default)]
     from: u64,
@@ -216,11 +229,17 @@ struct CheckpointRecoveryRequest {
 async fn recover(
     State(state): State<LogRoutes>,
     principal: Principal,
-    JsonBody(CheckpointRecoveryRequest { checkpoint, from, records }): JsonBody<CheckpointRecoveryRequest>,
+    JsonBody(request): JsonBody<CheckpointRecoveryRequest>,
 ) -> Result<Json<CheckpointRecovery>, ApiError> {
     principal.require_everything()?;
     let log = state.log()?;
-    let keys = log.verifier_keys(true).await?;
+    let CheckpointRecoveryRequest { checkpoint, log_key, from, records } = request;
+    let mut keys = log.verifier_keys(true).await?;
+    if let Some(key) = log_key {
+        let key = key.parse::<NoteKey>().and_then(|key| key.of_kind(KeyKind::Log));
+        keys.push(key.map_err(|error| ApiError::field("log_key", error))?);
+    }
+    keys.retain(|key| key.name() == log.origin);
     let checkpoint = checkpoint.parse::<SignedCheckpoint>().and_then(|checkpoint| checkpoint.verified(&keys));
     let head = checkpoint.map_err(|error| ApiError::field("checkpoint", error))?.head();
     if records.len() as u64 > RANGE_ENTRIES_MAX.min(head.size.saturating_sub(from)) {
@@ -230,7 +249,7 @@ async fn recover(
         ));
     }
     log.local_copy().await?.supply(from, records).await?;
-    log.tables.require(&mut log.tables.read().await?, head).await?;
+    log.tables.require_latest(head).await?;
     let state = Box::pin(log.synchronize()).await?.state;
     if state.is_forked {
         return Err(ApiError::field(

@@ -44,6 +44,12 @@ pub(crate) struct State {
     pub(crate) is_forked: bool,
     /// The latest loss that the log states, or that preceded it.
     pub(crate) epoch: Option<Uuid>,
+    /// The latest loss after which a source has told how long the log was.
+    #[serde(default)]
+    pub(crate) measured_epoch: Option<Uuid>,
+    /// The size of the last tree that was recovered.
+    #[serde(default)]
+    pub(crate) recovered_size: u64,
     /// Why the appender's last pass signed nothing.
     pub(crate) problem: Option<String>,
 }
@@ -82,6 +88,16 @@ impl State {
     /// The largest tree that may have been signed.
     fn head(&self) -> Option<TreeHead> {
         self.required.or(self.signed.as_ref().map(SignedCheckpoint::head))
+    }
+
+    /// The size of the latest checkpoint.
+    pub(crate) fn signed_size(&self) -> u64 {
+        self.signed.as_ref().map_or(0, |signed| signed.head().size)
+    }
+
+    /// Whether entries were recovered that `signed` does not cover yet.
+    pub(crate) fn is_signed_outdated(&self) -> bool {
+        self.signed_size() < self.recovered_size
     }
 
     /// Whether the log may grow.

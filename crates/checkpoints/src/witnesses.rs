@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bowline_store::StoreError;
-use bowline_tlog::{AddCheckpoint, Query, SignedCheckpoint};
+use bowline_tlog::{AddCheckpoint, Query, SignedCheckpoint, origin_hash};
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use reqwest::{Client, StatusCode};
+use reqwest::{Client, RequestBuilder, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use crate::WitnessConfig;
@@ -32,9 +31,11 @@ pub(crate) struct WitnessClient(Client);
 
 /// Why a witness did not cosign.
 #[derive(Debug)]
-enum Rejection {
-    /// It has cosigned a larger tree.
-    Ahead(u64),
+pub(crate) enum Rejection {
+    /// It claims to have cosigned a larger or a different tree.
+    Conflict(String),
+    /// It did not respond.
+    Unreachable(String),
     Other(String),
 }
 
@@ -73,27 +74,18 @@ impl WitnessClient {
             .map(Self)
     }
 
-    /// Each witness's name, with the size that it has cosigned if it confirms one.
-    pub(crate) async fn sizes(
-        &self,
-        log: &Log,
-        checkpoint: Option<&SignedCheckpoint>,
-    ) -> Vec<(String, Option<u64>)> {
-        let size = async |witness: &WitnessConfig| match self.submit(log, witness, 0, checkpoint?).await {
-            Ok(_) => checkpoint.map(|checkpoint| checkpoint.head().size),
-            Err(Rejection::Ahead(size)) => Some(size),
-            Err(Rejection::Other(_)) => None,
-        };
-        let mut requests = Vec::new();
-        for witness in &log.config.witnesses {
-            requests.push(size(witness));
-        }
-        let sizes = join_all(requests).await;
-        log.config.witnesses.iter().map(|witness| witness.key.name().to_owned()).zip(sizes).collect()
+    /// The checkpoints of a log that a witness publishes, unverified. Other implementations may publish none.
+    pub(crate) async fn checkpoints(&self, witness: &WitnessConfig, origin: &str) -> Vec<SignedCheckpoint> {
+        let prefix = format!("{}/{}", witness.url.trim_end_matches('/'), origin_hash(origin));
+        let get = |name: &str| self.send(self.0.get(format!("{prefix}/{name}")));
+        let (cosigned, monitored) = tokio::join!(get("checkpoint"), get("monitored-checkpoint"));
+        let bodies = [cosigned, monitored].into_iter().flatten().map(|(_, body)| body);
+        let checkpoints = bodies.filter_map(|body| body.parse::<SignedCheckpoint>().ok());
+        checkpoints.filter(|checkpoint| checkpoint.origin() == origin).collect()
     }
 
     /// Returns the response, which has a valid cosignature.
-    async fn submit(
+    pub(crate) async fn submit(
         &self,
         log: &Log,
         witness: &WitnessConfig,
@@ -110,7 +102,7 @@ impl WitnessClient {
                 .await
                 .map_err(Rejection::other)?;
             let request = AddCheckpoint { old_size, proof, checkpoint: checkpoint.clone() };
-            let (status, body) = self.post(&url, request.to_string()).await?;
+            let (status, body) = self.send(self.0.post(&url).body(request.to_string())).await?;
             match (status, body.trim().parse::<u64>()) {
                 (StatusCode::OK, _) => {
                     return checkpoint
@@ -119,28 +111,34 @@ impl WitnessClient {
                         .map(|()| body)
                         .map_err(Rejection::other);
                 }
-                (StatusCode::CONFLICT, Ok(known)) if known > size => return Err(Rejection::Ahead(known)),
+                (StatusCode::CONFLICT, Ok(known)) if known > size => {
+                    let claim =
+                        format!("it claims to have cosigned {known} entries, more than the log's {size}");
+                    return Err(Rejection::Conflict(claim));
+                }
                 (StatusCode::CONFLICT, Ok(known)) if known != old_size => old_size = known,
                 _ => return Err(Rejection::of_status(status, &body)),
             }
         }
-        Err(Rejection::other("the size that it has cosigned keeps changing"))
+        Err(Rejection::Conflict("the size that it has cosigned keeps changing".to_owned()))
     }
 
-    async fn post(&self, url: &str, body: String) -> Result<(StatusCode, String), Rejection> {
+    async fn send(&self, request: RequestBuilder) -> Result<(StatusCode, String), Rejection> {
         let failed = |error: reqwest::Error| match error.is_timeout() {
-            true => Rejection::other(format!("it did not respond within {} s", REQUEST_TIME_MAX.as_secs())),
+            true => {
+                Rejection::Unreachable(format!("it did not respond within {} s", REQUEST_TIME_MAX.as_secs()))
+            }
             false => {
                 let causes =
                     std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-                Rejection::other(format!(
+                Rejection::Unreachable(format!(
                     "it is unreachable: {}",
                     causes.skip(1).last().map(ToString::to_string).unwrap_or_default()
                 ))
             }
         };
-        let (mut response, mut bytes) =
-            (self.0.post(url).body(body).send().await.map_err(failed)?, Vec::new());
+        let mut response = request.send().await.map_err(failed)?;
+        let mut bytes = Vec::new();
         while bytes.len() < RESPONSE_BYTES_MAX
             && let Some(chunk) = response.chunk().await.map_err(failed)?
         {
@@ -164,7 +162,11 @@ impl Rejection {
         };
         let text: String =
             body.trim().chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS_MAX).collect();
-        Self::Other(format!("{meaning} (HTTP {}: {text})", status.as_u16()))
+        let problem = format!("{meaning} (HTTP {}: {text})", status.as_u16());
+        match status {
+            StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY => Self::Conflict(problem),
+            _ => Self::Other(problem),
+        }
     }
 }
 
@@ -191,8 +193,14 @@ impl<'l> Collector<'l> {
                 let (checkpoint, old_size) = (signed.clone(), peer.size);
                 peer.is_in_flight = true;
                 requests.push(async move {
-                    let result =
-                        client.submit(log, &log.config.witnesses[index], old_size, &checkpoint).await;
+                    let witness = &log.config.witnesses[index];
+                    let result = client.submit(log, witness, old_size, &checkpoint).await;
+                    // A monitor that has seen a longer log responds with its alarm instead of a conflict.
+                    if matches!(result, Err(Rejection::Conflict(_) | Rejection::Other(_)))
+                        && let Err(error) = client.inspect(log, witness).await
+                    {
+                        tracing::debug!(component = "checkpoints", %error, "Cannot compare the log with a witness");
+                    }
                     (index, checkpoint, result)
                 });
             }
@@ -222,6 +230,11 @@ impl<'l> Collector<'l> {
         let row = self.log.tables.read().await?;
         if self.round.is_none() {
             self.results = row.witnesses;
+        }
+        // Witnesses would take a checkpoint that is known to be superseded for a rollback.
+        if !row.state.is_whole() || row.state.is_signed_outdated() {
+            self.round = None;
+            return Ok(());
         }
         let is_current = |signed: &_| {
             self.round
@@ -259,13 +272,9 @@ impl<'l> Collector<'l> {
                     problem: None,
                 };
             }
-            Err(rejection) => {
-                let problem = match rejection {
-                    Rejection::Ahead(known) => {
-                        format!("it has cosigned {known} entries, more than the log's {size}")
-                    }
-                    Rejection::Other(problem) => problem,
-                };
+            Err(
+                Rejection::Conflict(problem) | Rejection::Unreachable(problem) | Rejection::Other(problem),
+            ) => {
                 if peer.failures == 0 {
                     tracing::warn!(
                         component = "checkpoints",

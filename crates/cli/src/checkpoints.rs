@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use bowline_checkpoints::MONITOR_STORE;
 use bowline_checkpoints::responses::{CheckpointRecovery, CheckpointStatus};
-use bowline_client::{Call, answers};
+use bowline_client::{Call, Client, answers};
+use bowline_tlog::NoteKey;
 use bowline_types::{AgentId, Code, TenantId};
 use clap::{Args, Subcommand};
 use serde::Deserialize;
@@ -20,11 +21,14 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::terminal::response::or_dash;
+use crate::witness::parse_log_key;
 
 /// The records of one request to recover.
 const PAGE_RECORDS: usize = 512;
 /// Longer than the node waits for a witness.
 const RESUME_WAIT: Duration = Duration::from_secs(25);
+/// A few passes of the log at its default interval.
+const ACCEPT_WAIT: Duration = Duration::from_secs(5);
 
 /// `bowline checkpoints`.
 #[derive(Debug, Subcommand)]
@@ -51,6 +55,9 @@ pub(crate) enum Command {
     Recover {
         /// The output of `bowline witness export`
         file: PathBuf,
+        /// The log's key that signed the file, if the restore has lost it; take it from your own records
+        #[arg(long, value_name = "KEY", value_parser = |text: &str| parse_log_key(text).map(Box::new))]
+        log_key: Option<Box<NoteKey>>,
     },
 }
 
@@ -117,7 +124,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
             let body = json!({ "tenantId": context.tenant(*tenant)?, "storeIds": [MONITOR_STORE], "readOnly": true });
             Call::post(&["api", "v1", "agents", &AgentId::random().to_string(), "api-keys"], &body)?
         }
-        Command::Recover { file } => return Box::pin(recover(context, file)).await,
+        Command::Recover { file, log_key } => {
+            return Box::pin(recover(context, file, log_key.as_deref())).await;
+        }
     };
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     match command {
@@ -132,6 +141,30 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         _ => show(&enabled(&text)?)?,
     }
     Ok(Exit::Done)
+}
+
+/// Reports a log that the acceptance of a loss has not continued. A node of an earlier release may have no such log.
+pub(crate) async fn warn_if_stopped(context: &Context) {
+    let Ok(client) = context.client() else { return };
+    if let Ok(Some(problem)) = lasting_problem(&client, ACCEPT_WAIT).await {
+        output::talk(&format!(
+            "warning: the checkpoint log is still stopped: {}",
+            output::shown(&problem, usize::MAX)
+        ));
+    }
+}
+
+/// Why the log is stopped, if it still is after a wait.
+async fn lasting_problem(client: &Client, wait: Duration) -> Result<Option<String>, Failure> {
+    let started = Instant::now();
+    loop {
+        let status: CheckpointStatus =
+            client.retried(&Call::get(&["api", "v1", "checkpoints", "status"])).await?;
+        if status.problem.is_none() || started.elapsed() >= wait {
+            return Ok(status.problem);
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
 }
 
 fn enabled(text: &str) -> Result<CheckpointStatus, Failure> {
@@ -189,7 +222,7 @@ fn show(status: &CheckpointStatus) -> Result<(), Failure> {
     output::fields(fields)
 }
 
-async fn recover(context: &Context, file: &Path) -> Outcome {
+async fn recover(context: &Context, file: &Path, log_key: Option<&NoteKey>) -> Outcome {
     context.refuse_curl()?;
     let unreadable = |error: &dyn std::fmt::Display| {
         Failure::usage(format!("cannot read {}: {error}", file.display()))
@@ -201,12 +234,21 @@ async fn recover(context: &Context, file: &Path) -> Outcome {
     let ExportHeader { checkpoint } = serde_json::from_str(&header).map_err(|error| unreadable(&error))?;
     let client = context.client()?;
     let send = async |from: u64, records: &[Box<RawValue>]| {
-        let body = json!({ "checkpoint": checkpoint, "from": from, "records": records });
+        let mut body = json!({ "checkpoint": checkpoint, "from": from, "records": records });
+        // Earlier releases reject this member.
+        if let Some(key) = log_key {
+            body["log_key"] = json!(key);
+        }
         Ok::<CheckpointRecovery, Failure>(
             client.retried(&Call::post(&["api", "v1", "checkpoints", "recover"], &body)?).await?,
         )
     };
-    let mut progress = send(0, &[]).await?;
+    let mut progress = send(0, &[]).await.map_err(|failure| {
+        if log_key.is_none() && failure.code.as_deref() == Some(Code::InvalidFieldValue.as_str()) {
+            return failure.next("if the log got a new key after the backup, name it with --log-key");
+        }
+        failure
+    })?;
     let (mut from, mut lines) = (progress.size, lines.skip(progress.size as usize));
     while let Some(required) = progress.required_size {
         let record = |line: std::io::Result<String>| {
@@ -224,15 +266,20 @@ async fn recover(context: &Context, file: &Path) -> Outcome {
         progress = send(from, &page).await?;
         from += page.len() as u64;
     }
-    let started = Instant::now();
-    while let Some(problem) =
-        client.retried::<CheckpointStatus>(&Call::get(&["api", "v1", "checkpoints", "status"])).await?.problem
-    {
-        if started.elapsed() >= RESUME_WAIT {
-            return Err(Failure::no(format!("the file's entries were recovered, but the log is still stopped: {problem}"))
-                .next("start every witness, or use the export of a monitor that has seen more; as a last resort, set a new checkpoints.origin"));
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
+    if let Some(problem) = lasting_problem(&client, RESUME_WAIT).await? {
+        let next = match log_key {
+            Some(_) => {
+                "the lost key cannot sign: run `bowline checkpoints rotate-key`, and give the new key to every witness"
+            }
+            None => {
+                "start every witness and have its alarms accepted, or use the export of a monitor that has seen more; as a last resort, set a new checkpoints.origin"
+            }
+        };
+        let problem = output::shown(&problem, usize::MAX);
+        return Err(Failure::no(format!(
+            "the file's entries were recovered, but the log is still stopped: {problem}"
+        ))
+        .next(next));
     }
     output::line(&match context.is_json() {
         true => json!(progress).to_string(),

@@ -106,6 +106,10 @@ fn checkpoints(config: &Config) -> bowline_checkpoints::CheckpointsPart {
     bowline_checkpoints::CheckpointsPart::new(
         config.checkpoints.clone(),
         secrets_key,
+        bowline_checkpoints::RotatedKeys {
+            data: config.data.clone(),
+            read: crate::node::rotated_secrets_keys,
+        },
         config.data.join(crate::continuity::FOLDER),
     )
 }

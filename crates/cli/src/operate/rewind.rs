@@ -18,7 +18,7 @@ use crate::terminal::output;
 pub(crate) enum Command {
     /// List the restores, rewinds and promotions; exit with 1 during a halt
     Status,
-    /// Accept a loss of data: end a halt, or the doctor's warning after a restore
+    /// Accept a loss of data: end a halt or the doctor's warning, and continue a checkpoint log that has no witnesses
     Accept(YesArgs),
     /// Print an organization's signed restore records, for `bowline verify files`
     Records {
@@ -41,7 +41,13 @@ pub(super) async fn run(context: &Context, command: Command) -> Outcome {
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     match command {
         Command::Records { .. } => output::line(&text)?,
-        Command::Accept(yes) => accept(context, &text, yes).await?,
+        Command::Accept(yes) => {
+            accept(context, &text, yes).await?;
+            // After a halt, the nodes are restarting and cannot be asked.
+            if !answers::parse::<RewindStatus>(&text)?.is_halted {
+                crate::checkpoints::warn_if_stopped(context).await;
+            }
+        }
         Command::Status => {
             let status: RewindStatus = answers::parse(&text)?;
             if context.is_json() {

@@ -5,6 +5,8 @@
 use std::fs;
 use std::sync::Arc;
 
+use bowline_causation::names::JOURNAL_STORE;
+use bowline_types::{StoreId, StreamId, TenantId};
 use serde_json::{Value, json};
 
 use crate::author::Author;
@@ -20,6 +22,7 @@ on_both! {
         proofs_carry_a_checkpoint_that_cannot_be_stripped,
         an_outage_and_key_rotations_lose_nothing,
         the_log_survives_restores,
+        status_shows_heads_and_mistyped_streams,
     }
 }
 
@@ -36,14 +39,14 @@ mod one_engine {
 pub(crate) const ORIGIN: &str = "shop.example/log";
 
 /// A counterparty's folder and address.
-struct Supplier {
+pub(crate) struct Supplier {
     site: Arc<TestSite>,
-    key: String,
-    address: String,
+    pub(crate) key: String,
+    pub(crate) address: String,
 }
 
 impl Supplier {
-    async fn new(site: &Arc<TestSite>) -> Self {
+    pub(crate) async fn new(site: &Arc<TestSite>) -> Self {
         let status = bowline(
             &site.path(""),
             &["witness", "--name", "supplier.example/w1", "status", "--data", "supplier", "--output", "json"],
@@ -56,30 +59,32 @@ impl Supplier {
         }
     }
 
-    fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         settings(&self.key, &self.address)
     }
 
     /// Starts the witness with the log's present keys, and with a monitor of the author's stream.
-    async fn start(&self, node: &Node, author: &Author) -> Running {
+    pub(crate) async fn start(&self, node: &Node, author: &Author) -> Running {
         let operator = admin(&self.site, node);
         let credential =
             operator.types(&format!("checkpoints monitor-key --tenant {}", author.stream.tenant_id)).await;
         let credential = credential.must(0).stdout.trim();
         assert_eq!(node.api().with_key(credential).get(&author.path("events", "")).await.status, 403);
         let logs: String = log_keys(&operator).await.iter().map(|key| format!(" --log {key}")).collect();
-        let (stream, url) =
-            (format!("{}/{}", author.stream.tenant_id, author.stream.store_id), node.address());
-        let command = format!(
-            "witness --data supplier --listen {} --monitor {stream} --url {url} --api-key {credential} --interval 1s{logs}",
-            self.address
-        );
-        let mut running = Running::start(&self.site.path(""), &command.split(' ').collect::<Vec<_>>());
+        let stream = format!("{}/{}", author.stream.tenant_id, author.stream.store_id);
+        self.serve(&format!("--monitor {stream} --url {} --api-key {credential}{logs}", node.address())).await
+    }
+
+    /// Starts the witness with these options.
+    pub(crate) async fn serve(&self, options: &str) -> Running {
+        let command = format!("witness --data supplier --listen {} --interval 1s {options}", self.address);
+        let mut running =
+            Running::start(&self.site.path(""), &command.split_whitespace().collect::<Vec<_>>());
         assert!(running.line().await.contains(&self.key));
         running
     }
 
-    async fn run(&self, command: &str) -> Value {
+    pub(crate) async fn run(&self, command: &str) -> Value {
         let command = format!("witness {command} --data supplier --output json");
         serde_json::from_str(
             &bowline(&self.site.path(""), &command.split(' ').collect::<Vec<_>>()).await.stdout,
@@ -87,7 +92,7 @@ impl Supplier {
         .unwrap()
     }
 
-    async fn alarms(&self) -> Vec<Value> {
+    pub(crate) async fn alarms(&self) -> Vec<Value> {
         self.run("status").await["alarms"].as_array().unwrap().clone()
     }
 }
@@ -295,6 +300,53 @@ async fn the_log_survives_restores(site: Arc<TestSite>) {
     }
 }
 
+async fn status_shows_heads_and_mistyped_streams(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let shop = Shop::open_with(&site, "", &supplier.settings()).await;
+    let operator = admin(&site, &shop.node);
+    let tenant = shop.author.stream.tenant_id;
+    let order = shop.order().await;
+    let approval = shop.until_step(&order, "approval.started").await;
+    shop.decide(&approval, true).await;
+    shop.until_step(&order, "delivery.succeeded").await;
+    let journal = Author::of(StreamId::new(tenant, JOURNAL_STORE));
+    let commitment = journal.commit(&shop.node.api(), None, None).await.json();
+
+    let key = operator.asks(&format!("checkpoints monitor-key --tenant {tenant}")).await["apiKey"].take();
+    let mistyped = StoreId::random();
+    let options = format!(
+        "--log {} --url {} --api-key {} --monitor {tenant}/journal --monitor {tenant}/{mistyped}",
+        log_keys(&operator).await[0],
+        shop.node.address(),
+        key.as_str().unwrap()
+    );
+    let witness = supplier.serve(&options).await;
+    let stream = async |store: StoreId| {
+        let status = supplier.run("status").await;
+        let mut streams = status["streams"].as_array().unwrap().iter();
+        streams.find(|stream| stream["store_id"] == json!(store)).cloned().unwrap_or_default()
+    };
+    until(async || {
+        let head = stream(JOURNAL_STORE).await;
+        head["state_root"].is_string() && head["warning"].is_null()
+    })
+    .await;
+    let head = stream(JOURNAL_STORE).await;
+    assert_eq!(head["tenant_id"], json!(tenant));
+    assert_eq!(head["sequence_number"], commitment["sequence_end"]);
+    assert_eq!(head["state_root"], commitment["new_state_root"]);
+    let text = bowline(&site.path(""), &["witness", "status", "--data", "supplier"]).await;
+    for expected in [head["state_root"].as_str().unwrap(), "(journal)", "check the IDs in --monitor"] {
+        assert!(text.must(0).stdout.contains(expected), "{text:?}");
+    }
+    assert!(stream(mistyped).await["state_root"].is_null());
+
+    drop(witness);
+    let stranger = TenantId::random();
+    let _witness = supplier.serve(&format!("{options} --monitor {stranger}/approvals")).await;
+    until(async || stream(mistyped).await["warning"].to_string().contains(&stranger.to_string())).await;
+}
+
 async fn nodes_share_one_log(site: Arc<TestSite>) {
     let supplier = Supplier::new(&site).await;
     let spec =
@@ -320,8 +372,15 @@ async fn the_demo_catches_a_rewritten_history(site: Arc<TestSite>) {
         shown["rewriting_caught"].as_str().unwrap().contains("quorum") && shown["alarm"]["kind"] == "fork",
         "{shown}"
     );
-    assert_eq!(
-        fs::read_dir(site.path("").join(shown["alarm"]["evidence"].as_str().unwrap())).unwrap().count(),
-        2
-    );
+    let evidence = shown["alarm"]["evidence"].as_str().unwrap();
+    assert_eq!(fs::read_dir(site.path(evidence)).unwrap().count(), 2);
+
+    let policy = fs::read_to_string(site.path(shown["folder"].as_str().unwrap()).join("policy.txt")).unwrap();
+    let key = policy.split_whitespace().nth(1).unwrap();
+    let verify = async |folder: &str, key: &str| {
+        bowline(&site.path(""), &["witness", "verify", folder, "--log", key, "--output", "json"]).await
+    };
+    assert_eq!(verify(evidence, key).await.json(0)["fork"]["kind"], "checkpoints");
+    verify(evidence, &other_log_key()).await.must(1);
+    verify("missing", key).await.must(2);
 }

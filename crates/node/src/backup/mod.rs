@@ -7,6 +7,7 @@
 
 mod background;
 mod bucket;
+mod checkpoint_log;
 mod create;
 mod destination;
 mod error;

@@ -12,6 +12,7 @@ use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use bowline_checkpoints::RestoredLogs;
 use bowline_store::continuity::inbox;
 use bowline_store::{
     KeyEnds, PostgresInspector, PostgresRestore, RestoreObstacle, RestoreTarget, Snapshot, SqliteInspector,
@@ -19,6 +20,7 @@ use bowline_store::{
 };
 use bowline_types::{Secret, Timestamp};
 
+use super::checkpoint_log::add_sources;
 use super::destination::sync_folder;
 use super::files::unpack_parts;
 use super::staged::{PlacedPart, Staged, restoring, settle};
@@ -123,6 +125,7 @@ pub struct Restored {
     pub differing_keys: Vec<String>,
     /// Parts whose files were put into it.
     pub parts: Vec<PlacedPart>,
+    pub(super) checkpoint_logs: RestoredLogs,
 }
 
 /// Brings a backup back.
@@ -221,6 +224,7 @@ impl RestoreJob<'_> {
         }
         let mut snapshot = open_migrated(if needs_copy { &copy.0 } else { &new.0 }).await?;
         let (audit, missing) = Box::pin(self.audit(&mut snapshot, options, in_files)).await?;
+        let mut checkpoint_logs = RestoredLogs::read(&mut snapshot).await.unwrap_or_default();
         drop((snapshot, copy));
         // The audit's reader leaves the files beside the database that SQLite reads through.
         sqlite_companions(&new.0).iter().try_for_each(|path| remove_file(path))?;
@@ -235,6 +239,7 @@ impl RestoreJob<'_> {
         let replaced = if live.exists() { Some(SqliteInspector::open(&live, schema()).await) } else { None };
         let (entries, carry_over_problem) =
             Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
+        add_sources(&mut checkpoint_logs, live.exists().then_some(&entries), &options.data).await;
         inbox::fill_sqlite(new.0.clone(), &entries).await?;
         let swapped = self.swap(&live, &new.0).await;
         if !new.0.exists() {
@@ -254,6 +259,7 @@ impl RestoreJob<'_> {
             keys,
             differing_keys,
             parts,
+            checkpoint_logs,
         })
     }
 
@@ -348,6 +354,7 @@ impl RestoreJob<'_> {
         let (mut staged, in_files) = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
         let (audit, missing) = Box::pin(self.audit(restore.snapshot(), options, in_files)).await?;
+        let mut checkpoint_logs = RestoredLogs::read(restore.snapshot()).await.unwrap_or_default();
         if !options.migrate {
             restore.undo_migrations().await?;
         }
@@ -364,6 +371,8 @@ impl RestoreJob<'_> {
         };
         let (entries, carry_over_problem) =
             Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
+        add_sources(&mut checkpoint_logs, (key_ends != KeyEnds::NoStore).then_some(&entries), &options.data)
+            .await;
         inbox::fill_postgres(&mut restore, &entries).await?;
         // The database tells whether the restore took place, even if its answer is lost.
         staged.iter_mut().for_each(Staged::keep);
@@ -381,6 +390,7 @@ impl RestoreJob<'_> {
             keys,
             differing_keys,
             parts,
+            checkpoint_logs,
         })
     }
 }

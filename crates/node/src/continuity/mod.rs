@@ -25,6 +25,8 @@ pub(crate) use self::watch::ContinuityWatch;
 
 /// The folder in the data folder that restores never replace.
 pub(crate) const FOLDER: &str = "continuity";
+/// The node's ledger in that folder.
+pub(crate) const LEDGER_FILE: &str = "ledger.db";
 
 /// The kind of the ledger's entry with [`Memory`].
 const MEMORY: &str = "memory";

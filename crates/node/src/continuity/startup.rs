@@ -200,7 +200,7 @@ async fn open_ledger(folder: &Path) -> Result<(Ledger, Memory), DataError> {
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     created.map_err(|cause| DataError::Io { path: folder.to_owned(), cause })?;
     let opened = async {
-        let ledger = Ledger::open(&folder.join("ledger.db"))?;
+        let ledger = Ledger::open(&folder.join(super::LEDGER_FILE))?;
         let memory = ledger.get(MEMORY, MEMORY.to_owned()).await?.as_ref().map(Entry::parse).transpose()?;
         Ok((ledger, memory.unwrap_or_default()))
     };

@@ -4,7 +4,7 @@
 //! A key is durable in that file before it is published or used, and is never removed, so older backups stay usable.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bowline_part::{KeyFiles as _, PartError};
 use bowline_runtime::{KeyGenerations, Sealer};
@@ -261,6 +261,23 @@ impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Keyring").field("path", &self.path).finish_non_exhaustive()
     }
+}
+
+/// Every secrets key in a data folder's `rotated.key`, whether or not the store knows its rotation.
+///
+/// A file that cannot be read has none. [`Keyring::open`] reports that.
+pub(crate) fn rotated_secrets_keys(data: &Path) -> Vec<Key> {
+    let text = read(&data.join(ROTATED_FILE)).ok().flatten().unwrap_or_default();
+    let adopted: BTreeMap<String, AdoptedKey> = serde_json::from_str(&text).unwrap_or_default();
+    let mut keys = Vec::new();
+    for (id, adopted) in adopted {
+        if let Ok(key) = Hash::parse_hex(&adopted.key)
+            && key_id(KeyKind::Secrets, *key.as_bytes()) == id
+        {
+            keys.push(*key.as_bytes());
+        }
+    }
+    keys
 }
 
 /// The public name of a key.

@@ -18,6 +18,7 @@ use bowline_runtime::{Shutdown, TaskError, Tasks};
 
 pub use self::assembly::{Assembly, Host};
 pub use self::error::Error;
+pub(crate) use self::keyring::rotated_secrets_keys;
 use self::rotation::Rotator;
 use crate::backup::HandOver;
 use crate::config::Roles;

@@ -31,7 +31,8 @@ const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline 
 #[command(after_help = "\
 Nodes must be stopped. The backup is read, unpacked next to the store and verified, then moved into place
 atomically and durably; so are the agent and chain files. With --replace, the old store is kept under the name
-printed at the end. Its revocations, deactivations, erasures and legal holds stay in effect.")]
+printed at the end. Its revocations, deactivations, erasures and legal holds stay in effect.
+If the checkpoint log cannot continue by itself, a warning names the command that helps.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
     #[arg(value_parser = parse_id)]
@@ -105,7 +106,11 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         warn_of_missing_defaults(&config.data);
     }
     let is_member = restored.parts.iter().any(|placed| placed.part == "cluster");
-    let reported = report(context, restored);
+    let obstacles = restored.checkpoint_log_obstacles(&config);
+    let reported = report(context, restored, &obstacles);
+    for obstacle in &obstacles {
+        output::talk(&format!("warning: {obstacle}"));
+    }
     if is_member && matches!(restore.to, RestoreTo::DataFolder) && !context.is_json() {
         output::talk("note: on SQLite, newer API keys return from any member that is not restored too");
     }
@@ -127,7 +132,7 @@ fn warn_of_missing_defaults(data: &Path) {
     }
 }
 
-fn report(context: &Context, restored: Restored) -> Outcome {
+fn report(context: &Context, restored: Restored, log_obstacles: &[String]) -> Outcome {
     warn(&restored.audit.warnings);
     warn(&restored.missing);
     if let Some(problem) = &restored.carry_over_problem {
@@ -144,6 +149,7 @@ fn report(context: &Context, restored: Restored) -> Outcome {
             "revocations": key_ends_json(&restored.key_ends), "parts": parts_json(&restored.parts),
             "findings_total": restored.findings.total(), "findings": restored.findings.kept(),
             "warnings": restored.audit.warnings.kept(), "missing": restored.missing.kept(),
+            "checkpoint_log": log_obstacles,
         });
         output::line(&json.to_string())?;
         return Ok(Exit::Done);

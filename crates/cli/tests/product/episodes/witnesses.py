@@ -51,6 +51,8 @@ def episode_alone_only_a_restore_raises_an_alarm(org):
             check([alarm["kind"] for alarm in alarms] == ["restore"], f"a restore raised {alarms}")
             monitor.cli("accept", alarms[0]["id"])
         prove_an_order(org, witness, monitor)
+        heads = monitor.cli("status")["streams"]
+        check(len(heads) == 2 and all(head["state_root"] for head in heads), f"the monitor's heads are {heads}")
         check(not (alarms := witness.open_alarms() + monitor.open_alarms()), f"further alarms: {alarms}")
     finally:
         witness.stop()

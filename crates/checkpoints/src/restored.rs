@@ -1,0 +1,102 @@
+//! Predicts, for `backup restore`, whether the checkpoint log will continue by itself at the next start.
+//!
+//! It only reads. The appender decides from the same facts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bowline_store::continuity::Ledger;
+use bowline_store::sql::sql;
+use bowline_store::{Snapshot, StoreError};
+use uuid::Uuid;
+
+use crate::Config;
+use crate::carry::{COMPLETE, KEYS};
+use crate::keys::StoredKey;
+use crate::log::log_id;
+
+/// What a restored store, and the sources of its carry-over, have of checkpoint logs.
+#[derive(Debug, Clone, Default)]
+pub struct RestoredLogs {
+    /// The logs, with whether each had witnesses.
+    logs: BTreeMap<Uuid, bool>,
+    /// The logs whose length a source knows.
+    complete: BTreeSet<Uuid>,
+    /// Every copy of each key. They may be encrypted under different secrets keys.
+    keys: Vec<StoredKey>,
+    /// Whether there is a replaced store or a node's folder to carry anything over from.
+    has_source: bool,
+}
+
+impl RestoredLogs {
+    /// Reads the backup's store, which must have the current schema.
+    pub async fn read(snapshot: &mut dyn Snapshot) -> Result<Self, StoreError> {
+        let mut restored = Self::default();
+        for row in sql("SELECT log_id, witnesses FROM checkpoint_logs").read_in(snapshot).await? {
+            restored.logs.insert(row.get("log_id")?, row.get::<String>("witnesses")? != "{}");
+        }
+        for row in sql("SELECT * FROM checkpoint_keys").read_in(snapshot).await? {
+            restored.keys.push(StoredKey::of_row(&row)?);
+        }
+        Ok(restored)
+    }
+
+    /// Adds what the replaced store or a node's folder will carry over.
+    pub async fn add_source(&mut self, ledger: &Ledger) -> Result<(), StoreError> {
+        self.has_source = true;
+        let mut after = String::new();
+        while let Some(page) = ledger.page(COMPLETE.kind, &mut after).await? {
+            for entry in page {
+                self.complete.insert(entry.parse()?);
+            }
+        }
+        let mut after = String::new();
+        while let Some(page) = ledger.page(KEYS.kind, &mut after).await? {
+            for entry in page {
+                let key: StoredKey = entry.parse()?;
+                self.logs.entry(key.log_id).or_default();
+                self.keys.push(key);
+            }
+        }
+        Ok(())
+    }
+
+    /// What will stop the log, each with its remedy. `secrets_keys` are all those that the node has.
+    pub fn obstacles(&self, config: &Config, secrets_keys: &[[u8; 32]]) -> Vec<String> {
+        if let Some(origin) = &config.origin {
+            return self.obstacles_of(log_id(origin), !config.witnesses.is_empty(), secrets_keys);
+        }
+        // Without the node's settings, the log that is best off is probably the present one.
+        let each =
+            self.logs.iter().map(|(id, has_witnesses)| self.obstacles_of(*id, *has_witnesses, secrets_keys));
+        each.min_by_key(Vec::len).unwrap_or_default()
+    }
+
+    fn obstacles_of(&self, log_id: Uuid, has_witnesses: bool, secrets_keys: &[[u8; 32]]) -> Vec<String> {
+        let mut obstacles = Vec::new();
+        let keys: Vec<_> = self.keys.iter().filter(|key| key.log_id == log_id).collect();
+        if let Some(newest) = keys.iter().map(|key| key.generation).max()
+            && !keys.iter().any(|key| key.generation == newest && key.open_under(secrets_keys).is_some())
+        {
+            obstacles.push(
+                "the checkpoint log cannot sign, because no secrets key in these settings or this data folder decrypts its key; \
+                 unless you supply that key, start the node and run `bowline checkpoints rotate-key`"
+                    .to_owned(),
+            );
+        }
+        // A log that neither the backup nor a source has is new, unless there is no source at all.
+        let is_new = !self.logs.contains_key(&log_id) && self.has_source;
+        if self.complete.contains(&log_id) || is_new {
+            return obstacles;
+        }
+        let remedy = match has_witnesses {
+            true => {
+                "it continues once its witnesses confirm that; if one has seen more, run `bowline checkpoints recover` with a monitor's export"
+            }
+            false => "to continue it from the backup, start the node and run `bowline rewind accept`",
+        };
+        obstacles.push(format!(
+            "the checkpoint log will stop, because nothing here shows that the backup has all of it; {remedy}"
+        ));
+        obstacles
+    }
+}
