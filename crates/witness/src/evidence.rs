@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use bowline_tlog::{NoteKey, PrefixProof, SignedCheckpoint, Statement, StatementProof, TreeHead};
 use bowline_types::StreamId;
-use bowline_ves::{Commitment, Hash};
+use bowline_ves::Commitment;
 use serde::Serialize;
 
 pub(crate) const FIRST_CHECKPOINT: &str = "first.checkpoint";
@@ -59,8 +59,8 @@ pub struct LoggedCommitment {
     pub sequence_start: u64,
     /// The last event that it covers.
     pub sequence_end: u64,
-    /// The stream's state root after it.
-    pub state_root: Hash,
+    /// The stream's state root after it, in hex.
+    pub state_root: String,
 }
 
 /// Why a folder does not prove a fork.
@@ -178,7 +178,7 @@ fn included_commitment(proof: &StatementProof) -> Result<(LoggedCommitment, &Com
         chain_position: *chain_position,
         sequence_start: commitment.sequence_start,
         sequence_end: commitment.sequence_end,
-        state_root: commitment.new_state_root,
+        state_root: commitment.new_state_root.to_string(),
     };
     Ok((logged, commitment))
 }

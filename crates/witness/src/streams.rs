@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_tlog::Statement;
 use bowline_types::{StreamId, Timestamp};
-use bowline_ves::Hash;
 use serde::Serialize;
 
 use crate::folder::{Error, Folder, Tx};
@@ -27,8 +26,8 @@ pub struct StreamStatus {
     pub stream: StreamId,
     /// The last event that the log's commitments cover, or 0 if it has none.
     pub sequence_number: u64,
-    /// The `new_state_root` of the last commitment.
-    pub state_root: Option<Hash>,
+    /// The `new_state_root` of the last commitment, in hex without a prefix like that of the API.
+    pub state_root: Option<String>,
     /// When the monitor was last current. Later commitments may exist.
     pub checked_at: Option<Timestamp>,
     /// Why this head may be useless or outdated.
@@ -121,7 +120,7 @@ impl Tx<'_> {
             origin: self.origin.to_owned(),
             stream,
             sequence_number: last.as_ref().map_or(0, |last| last.committed_end),
-            state_root: last.map(|last| last.commitment.new_state_root),
+            state_root: last.map(|last| last.commitment.new_state_root.to_string()),
             checked_at: polled.and_then(|polled| polled.checked_at),
             warning,
         })

@@ -57,7 +57,7 @@ fn print_stream(status: &StreamStatus) -> Result<(), Failure> {
         ("store", store),
         ("log", status.origin.clone()),
         ("committed up to", status.sequence_number.to_string()),
-        ("state root", or_dash(&status.state_root.map(|root| root.prefixed()))),
+        ("state root", or_dash(&status.state_root)),
         ("checked at", or_dash(&status.checked_at)),
     ];
     fields.extend(status.warning.clone().map(|warning| ("warning", warning)));

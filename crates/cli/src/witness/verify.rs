@@ -55,10 +55,6 @@ fn describe_tree(head: &TreeHead) -> String {
 fn describe_commitment(logged: &LoggedCommitment) -> String {
     format!(
         "entry {} of {}: events {} to {}, state root {}",
-        logged.index,
-        logged.origin,
-        logged.sequence_start,
-        logged.sequence_end,
-        logged.state_root.prefixed()
+        logged.index, logged.origin, logged.sequence_start, logged.sequence_end, logged.state_root
     )
 }

@@ -135,12 +135,12 @@ async fn the_head_follows_commitments_and_rewinds() {
     let next = commitment(3, first().new_state_root, 2);
     log.push(&Statement::of(2, next.clone()));
     witness.submit(log.request(300)).await;
-    assert_eq!(head().await, (STREAM, 4, next.new_state_root));
+    assert_eq!(head().await, (STREAM, 4, next.new_state_root.to_string()));
 
     let StreamId { tenant_id, store_id } = STREAM;
     log.push(&Statement::Rewind { tenant_id, store_id, chain_position: 1, epoch: None });
     witness.submit(log.request(301)).await;
-    assert_eq!(head().await, (STREAM, 2, first().new_state_root));
+    assert_eq!(head().await, (STREAM, 2, first().new_state_root.to_string()));
 }
 
 #[tokio::test]
