@@ -210,6 +210,7 @@ mod story_control;
 mod surroundings;
 mod whole_product;
 mod witness_peers;
+mod witness_restores;
 mod witnesses;
 
 on_both! {
