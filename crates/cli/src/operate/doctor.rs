@@ -194,7 +194,7 @@ fn print(checked: &[Checked], all_figures: bool) -> Result<(), Failure> {
             _ if finding.has_no_subject => "nothing",
             status => status.as_str(),
         };
-        output::line(&format!("{status:<8}{check:<18}{}", output::shown(&finding.cause, LINE_CHARS_MAX)))?;
+        output::line(&format!("{status:<8}{check:<17} {}", output::shown(&finding.cause, LINE_CHARS_MAX)))?;
         let sick = matches!(finding.status, Status::Warn | Status::Fail);
         if sick || all_figures {
             finding.evidence.iter().try_for_each(|evidence| output::line(&figure(evidence)))?;
