@@ -52,7 +52,8 @@ def episode_alone_only_a_restore_raises_an_alarm(org):
             monitor.cli("accept", alarms[0]["id"])
         prove_an_order(org, witness, monitor)
         heads = monitor.cli("status")["streams"]
-        check(len(heads) == 2 and all(head["state_root"] for head in heads), f"the monitor's heads are {heads}")
+        # The proof has committed the approvals, but not necessarily the journal.
+        check(len(heads) == 2 and any(head["state_root"] for head in heads), f"the monitor's heads are {heads}")
         check(not (alarms := witness.open_alarms() + monitor.open_alarms()), f"further alarms: {alarms}")
     finally:
         witness.stop()
