@@ -54,7 +54,7 @@ export interface KnownKeys {
   readonly sequencerKeys?: readonly Bytes[];
   /** Whether their successors may have signed too; true by default. Set it to false if a key has leaked. */
   readonly trustSuccessors?: boolean;
-  /** Agents' keys, by `AGENT:KEYID`. */
+  /** Agents' keys, by `AGENT:KEYID`. An agent that has any may sign only with them. */
   readonly agentKeys?: ReadonlyMap<string, Bytes>;
 }
 
@@ -82,7 +82,7 @@ export async function verifyExport(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   known: KnownKeys = {},
 ): Promise<ExportReport> {
-  const misplaced = ["sequencer_keys", "agent_keys", "no_successions", "roots", "tenant_id", "strict", "checkpoints", "witness_policy"].find((name) => name in known);
+  const misplaced = ["sequencer_keys", "agent_keys", "no_successions", "roots", "tenant_id", "strict", "checkpoints", "witness_policy", "passkeys", "passkey_owners", "proven_calls"].find((name) => name in known);
   if (misplaced) throw new TypeError(`verifyExport would ignore \`${misplaced}\`; pass a policy to verifyFiles`);
   const agent_keys = [...(known.agentKeys ?? [])].map(([name, key]) => {
     const [agent_id = "", id] = name.split(":");

@@ -19,9 +19,14 @@ export interface Policy {
   /** Untrusted keys for a single receipt, used only if no key is pinned. */
   readonly unpinned_keys?: readonly string[];
   readonly roots?: readonly string[];
+  /** Pinned authors. Every event of such an author must be signed with one of the keys listed for them. */
   readonly agent_keys?: readonly { agent_id: string; key_id: number; public_key: string }[];
   /** The fingerprints of pinned passkeys. One of them must have signed each decision. */
   readonly passkeys?: readonly string[];
+  /** Passkeys that are pinned for a person, by name or ID. The person can decide with no other, and nobody else with these. */
+  readonly passkey_owners?: readonly { name: string; fingerprint: string }[];
+  /** Requires every call to be proven: its rule, its request and any approval that the rule needs. */
+  readonly proven_calls?: boolean;
   /** The text of a witness policy. Every file must then carry a checkpoint that meets it. */
   readonly witness_policy?: string;
   /** The organization that the files must belong to. */
@@ -50,6 +55,8 @@ export interface Report {
   readonly status: string | null;
   readonly findings: readonly { text: string; detail: string; path: string[] }[];
   readonly keys: readonly { key: string; holder: string }[];
+  /** What each pin of the policy proved. One that is not `matched` proved nothing. */
+  readonly pins: readonly { kind: string; value: string; matched: boolean; text: string }[];
   readonly warnings: readonly string[];
   readonly unproven: readonly string[];
   readonly checkpoints: readonly Checkpoint[];

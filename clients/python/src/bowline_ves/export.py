@@ -29,6 +29,7 @@ from .signing import (
     sha256,
     u64,
     unhex,
+    uuid_bytes,
     verify_event,
 )
 from .succession import follow_successions
@@ -95,8 +96,9 @@ def verify_export(
 ) -> ExportReport:
     """Verifies an export, such as an open file in binary mode. Raises `ExportError` with the first fault.
 
-    `sequencer_keys` are the only ones that may have signed receipts; `agent_keys` are known keys by agent and key id.
-    Their successors may have signed too, unless `trust_successors` is false, as it must be for a leaked key.
+    `sequencer_keys` are the only ones that may have signed receipts; `agent_keys` are known keys by agent and key id,
+    and an agent that has any may sign only with them.
+    The sequencer keys' successors may have signed too, unless `trust_successors` is false, as it must be for a leaked key.
     """
     verifier: _Verifier | None = None
     content, number, is_recent = hashlib.sha256(), 0, False
@@ -168,10 +170,10 @@ class _Verifier:
         agent_keys: Mapping[tuple[str, int], bytes],
         trust_successors: bool,
     ) -> None:
-        check_format("export", header["bowline_export"], 4)
-        successions = header.pop("key_successions", []) if header["bowline_export"] in (3, 4) else []
-        if header["bowline_export"] not in (1, 2, 3, 4) or set(header) != _HEADER_MEMBERS:
-            raise VerificationError("not the header of an export of version 1 to 4")
+        check_format("export", header["bowline_export"], 5)
+        successions = header.pop("key_successions", []) if header["bowline_export"] in (3, 4, 5) else []
+        if header["bowline_export"] not in (1, 2, 3, 4, 5) or set(header) != _HEADER_MEMBERS:
+            raise VerificationError("not the header of an export of version 1 to 5")
         self.stream = Stream(header["tenant_id"], header["store_id"])
         self.start, self.end = header["sequence_start"], header["sequence_end"]
         if self.start < 1 or self.end - self.start + 1 != header["event_count"] or header["event_count"] < 0:
@@ -212,6 +214,8 @@ class _Verifier:
         elif members in ({"checkpoint"}, {"inclusion"}) and self.version >= 4:
             # Only `verify_files` checks these.
             self.unproven["checkpoint"] = 1
+        elif members == {"erasure_proof"} and self.version >= 5 and self.next > self.end:
+            self.unproven["checkpoint"] = 1
         else:
             raise VerificationError("expected one of agent_key, event with receipt, commitment, end, erasure")
 
@@ -226,6 +230,11 @@ class _Verifier:
         name, key = (record["agent_id"], record["agent_key_id"]), unhex(record["public_key"], 32)
         if self.pinned_agents.get(name, key) != key or self.agents.get(name, key) != key:
             raise VerificationError(f"key {name[1]} of agent {name[0]} is not the known one")
+        # Signatures cover an ID's bytes, so another spelling of it is the same agent.
+        agent = uuid_bytes(name[0])
+        pins = [pin for (agent_id, _), pin in self.pinned_agents.items() if uuid_bytes(agent_id) == agent]
+        if pins and key not in pins:
+            raise VerificationError(f"key {name[1]} of agent {name[0]} is not pinned for that agent")
         if name not in self.agents:
             self.agents[name] = key
             self.unused_agents.add(name)

@@ -39,6 +39,8 @@ class Report:
     checkpoints: Sequence[Mapping[str, Any]]
     #: For a single file, the members of `bowline verify --output json`.
     details: Mapping[str, Any] | None
+    #: What each pin of the policy proved: its `kind`, `value`, whether it `matched` anything, and a `text`.
+    pins: Sequence[Mapping[str, Any]] = ()
 
     def __bool__(self) -> bool:
         """Keeps `if verify_files(...)` from accepting an invalid file."""
@@ -48,8 +50,8 @@ class Report:
 def verify_files(files: Mapping[str, Content], **policy: object) -> Report:
     """Verifies files of any kind, by name, and returns one report for all. An invalid file does not raise.
 
-    The policy has `sequencer_keys` and `roots` (lists of bytes or hex), `tenant_id`, `strict`, and the other members in
-    the manual. An unknown member is an error.
+    The policy has `sequencer_keys` and `roots` (lists of bytes or hex), `tenant_id`, `strict`, `agent_keys`,
+    `passkey_owners`, `proven_calls`, and the other members in the manual. An unknown member is an error.
     """
     instance = _Instance()
     instance.call("bowline_start", json.dumps(policy, default=_policy_value).encode())
