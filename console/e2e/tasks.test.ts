@@ -147,7 +147,7 @@ test("an approval with a wallet's signature is proven to an auditor", async () =
   await verdict(/^(Verified|Internally consistent)/);
   expect(await page.locator(".steps").innerText()).toMatch(/done The wallet of Zoe signed this step, too/);
   await told(page, "Zoe approved it");
-  await told(page, "signed by the node for Zoe");
+  await told(page, "signed by the wallet of Zoe");
   expect(await page.locator("main").innerText()).not.toContain("`");
   await drop(proof.replace("A van", "A car"));
   await verdict(/^Verification failed/);
@@ -167,8 +167,12 @@ test("the verifier is loaded on demand, and gives every case of the shared corpu
   };
   await open(page, "check");
   const cases = JSON.parse(readFileSync(inRepository("crates/verify/corpus/cases.json"), "utf8"));
-  // The page has no strict mode: its heading distinguishes those cases.
-  for (const one of cases.filter(({ policy }: { policy: object }) => !("strict" in policy))) {
+  // The page has no field for these. Instead of a strict mode, its heading distinguishes the cases.
+  const unsupported = ["strict", "agent_keys", "proven_calls"];
+  for (const one of cases.filter(({ policy }: { policy: object }) => !unsupported.some((name) => name in policy))) {
+    const named = one.policy.passkey_owners?.map((pin: Record<string, string>) => `${pin.name}=${pin.fingerprint}`);
+    await page.getByLabel("Approvers' passkeys").fill((named ?? one.policy.passkeys ?? []).join("\n"));
+    await page.getByLabel("Witness policy").fill(one.policy.witness_policy ?? "");
     await page.getByLabel("public keys").fill(one.policy.sequencer_keys.join(" "));
     await page.getByLabel("Trusted roots").fill(one.policy.roots?.join(" ") ?? "");
     await page.getByLabel("Expected organization").fill(one.policy.tenant_id ?? "");

@@ -10,7 +10,7 @@ import { some } from "../ui/format";
 import { Action, DropZone, TextArea, valuesOf } from "../ui/forms";
 import { CommandLine, Heading, Id } from "../ui/values";
 import { checkFiles, loadVerifier } from "../verify/evidence";
-import { hashesOf, pin, pinnedKeys, trustedWith, withSuccessors } from "../verify/pins";
+import { hashesOf, passkeysOf, pin, pinnedKeys, trustedWith, withSuccessors } from "../verify/pins";
 
 export const check = page({
   title: "Verify files",
@@ -26,10 +26,10 @@ export const check = page({
     const verify = (chosen: File[]) => {
       setFiles(chosen);
       return start(async (progress) => {
-        const { keys, roots, organization = "", witnesses = "" } = given();
+        const { keys, roots, passkeys, organization = "", witnesses = "" } = given();
         const [policy, tenant_id] = [await trustedWith({ signal }, hashesOf(keys), hashesOf(roots)), organization.trim()];
         const required = { ...(tenant_id && { tenant_id }), ...(witnesses.trim() && { witness_policy: witnesses }) };
-        return checkFiles(chosen, { ...policy, ...required }, progress);
+        return checkFiles(chosen, { ...policy, ...required, ...passkeysOf(passkeys) }, progress);
       });
     };
     const remember = () => {
@@ -89,6 +89,12 @@ export const check = page({
                 name="roots"
                 rows={2}
                 hint="A root is one hash over many events, and shows that history was not rewritten since. Take it from an anchor on a chain or a commitment that you kept; for a contract's storage, take a block's state root."
+              />
+              <TextArea
+                label="Approvers' passkeys (optional)"
+                name="passkeys"
+                rows={2}
+                hint="One NAME=FINGERPRINT per line, from the approvers themselves. Every decision must then be signed with a passkey of its person."
               />
               <TextArea
                 label="Witness policy (optional)"

@@ -43,6 +43,25 @@ export function hashesOf(text = ""): string[] {
   return words;
 }
 
+/** The pins of a field with one `FINGERPRINT` or `NAME=FINGERPRINT` per line. Throws for any other line. */
+export function passkeysOf(text = ""): Pick<Policy, "passkeys" | "passkey_owners"> {
+  const passkeys: string[] = [];
+  const passkey_owners: { name: string; fingerprint: string }[] = [];
+  for (const line of text.split("\n")) {
+    const separator = line.lastIndexOf("=");
+    if (separator < 0) {
+      passkeys.push(...hashesOf(line));
+      continue;
+    }
+    const name = line.slice(0, separator).trim();
+    const fingerprint = bare(line.slice(separator + 1).trim());
+    if (name === "") throw new Error("Expected a name before = in a passkey's line.");
+    unhex(fingerprint, 32);
+    passkey_owners.push({ name, fingerprint });
+  }
+  return { passkeys, passkey_owners };
+}
+
 export function bare(text: string): string {
   return text.toLowerCase().replace(/^0x/, "");
 }

@@ -34,14 +34,17 @@ export function verdictOf({ verdict, warnings }: Report): { text: string; meanin
   return { text: "Signatures valid, with warnings", meaning: "Read the warnings before you rely on this data.", kind: "other" };
 }
 
-export function stepsOf({ verdict, error, warnings, findings, keys, unproven }: Report): Step[] {
+export function stepsOf({ verdict, error, warnings, findings, keys, pins, unproven }: Report): Step[] {
   if (error) return [{ text: error.message, detail: error.file ?? "", status: verdict === "invalid" ? "wrong" : "unable" }];
   const holders = keys.slice(0, KEYS_SHOWN_MAX).map(({ key, holder }) => `${holder}: ${key}`);
   if (keys.length > KEYS_SHOWN_MAX) holders.push("and others");
+  // The browser passes its saved checkpoints of all streams, which the person did not ask to compare.
+  const entered = pins.filter(({ kind }) => kind !== "checkpoint");
   return [
     ...warnings.map((text): Step => ({ text, status: "warning" })),
     ...findings.map((finding): Step => ({ ...finding, status: "done" })),
     ...(keys.length > 0 ? [{ text: "The files name these keys", detail: holders.join("; "), status: "done" } as const] : []),
+    ...entered.map(({ text, matched }): Step => ({ text, status: matched ? "done" : "open" })),
     ...unproven.map((text): Step => ({ text, status: "open" })),
   ];
 }
