@@ -265,6 +265,17 @@ pub(crate) fn losses(released: &Value, current: &Value, pointer: &str, volatile:
             .enumerate()
             .flat_map(|(index, value)| child(&index.to_string(), value, new.get(index)))
             .collect(),
+        // A verifier's report may have further findings and caveats.
+        (Value::Array(old), Value::Array(new))
+            if ["/findings", "/unproven", "/unproven_claims"].iter().any(|list| pointer.ends_with(list)) =>
+        {
+            let is_kept = |item: &&Value| new.iter().any(|other| losses(item, other, "", &[]).is_empty());
+            old.iter().filter(|item| !is_kept(item)).map(|item| format!("{pointer} lacks {item}")).collect()
+        }
+        // Version 0.4.0 credited the node with the decisions that a passkey had signed.
+        (Value::String(old), Value::String(new)) if *old == new.replace("a passkey of ", "the node for ") => {
+            Vec::new()
+        }
         // The sentence about a transition has been reworded.
         (Value::String(old), Value::String(_)) if old.starts_with("decided for ") => Vec::new(),
         // Version 0.4.0 wrongly gave this reason for the delivery of every call.

@@ -51,6 +51,7 @@ def episode_a_passkey_signs_exactly_one_decision(org):
     first, second, third, stranger = Passkey(ES256), Passkey(RS256), Passkey(ED25519), Passkey(ES256)
     for passkey, endorser in ((first, None), (second, first), (third, second)):
         check(enrol(org, person, passkey, endorser)[0] == 200, "a passkey was rejected")
+    check(code_of(enrol(org, colleague, first)) == (409, "DUPLICATE_ENTRY"), "two people share a passkey")
     me = org.api("GET", f"{USERS}/me", None, person)["data"]["id"]
     org.api("PATCH", f"{USERS}/{me}", {"password": f"reset-{PASSWORD}"})
     intruder, (one, two) = log_in(org, "reviewer", f"reset-{PASSWORD}"), (call(org, 1), call(org, 2))

@@ -1,0 +1,54 @@
+//! An honest node's files with erased payloads pass a witness policy, because they prove that each erasure is in the log.
+
+use std::fs;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::author::Author;
+use crate::erasure::{erase, flags};
+use crate::site::TestSite;
+use crate::witnesses::{Supplier, admin, commit, witnessed};
+
+on_both! {
+    witnessed_erasures {
+        erasures_are_proven_under_the_checkpoint,
+    }
+}
+
+async fn erasures_are_proven_under_the_checkpoint(site: Arc<TestSite>) {
+    let supplier = Supplier::new(&site).await;
+    let node = site.node("data").config(&supplier.settings()).start().await;
+    let author = Author::known_to(&node.api()).await;
+    let operator = admin(&site, &node);
+    let _witness = supplier.start(&node, &author).await;
+    commit(&node, &author).await;
+    witnessed(&site, &node, &author).await;
+    operator.asks(&erase(&author, "1")).await;
+
+    // The erasure is event 3, which no commitment covers yet.
+    let early = operator.types(&format!("export --witnessed --out early {}", flags(&author))).await;
+    assert!(early.code != Some(0) && early.stderr.contains("no commitment covers event 3"), "{early:?}");
+
+    let event_id = author.read(&node.api(), 10).await[0].event_id;
+    let tenant_id = author.stream.tenant_id;
+    operator.types(&format!("prove {event_id} --tenant {tenant_id} --witnessed --out bundle")).await.must(0);
+    operator.asks("verify bundle bundle --policy policy").await;
+    let mut bundle: Value = fs::read_to_string(site.path("bundle")).unwrap().parse().unwrap();
+    bundle.as_object_mut().unwrap().remove("erasure_proofs").unwrap();
+    site.write("stripped", bundle.to_string());
+    let stripped = operator.types("verify bundle stripped --policy policy").await;
+    assert!(stripped.must(1).stderr.contains("erasure of event 1"), "{stripped:?}");
+
+    // Version 5 is written only if the erasure event is outside the range.
+    for (end, version) in [(2, 5), (3, 4)] {
+        let file = format!("export-{end}");
+        operator
+            .types(&format!("export --witnessed --to {end} --out {file} {}", flags(&author)))
+            .await
+            .must(0);
+        let text = fs::read_to_string(site.path(&file)).unwrap();
+        assert!(text.starts_with(&format!("{{\"bowline_export\":{version},")), "{text}");
+        assert_eq!(operator.asks(&format!("verify export {file} --policy policy")).await["erasure_count"], 1);
+    }
+}
