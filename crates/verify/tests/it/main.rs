@@ -9,5 +9,8 @@ mod call_operator;
 mod corpus;
 mod forger;
 mod limits;
+mod pins;
 mod proof_formats;
 mod released;
+mod signed_stream;
+mod voters;
