@@ -68,7 +68,7 @@ impl KeyIdentity {
     pub fn of_wallet(text: &str) -> Option<Self> {
         Some(match wallet_key(text).ok()? {
             WalletKey::Ed25519(key) => key.into(),
-            WalletKey::Secp256k1(key) => Self::Secp256k1(key.to_sec1_point(true).as_bytes().to_vec()),
+            WalletKey::Secp256k1(key) => Self::Secp256k1(key.to_encoded_point(true).as_bytes().to_vec()),
         })
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     fn a_wallet_has_one_identity_in_both_encodings() {
         let secret = k256::ecdsa::SigningKey::from_slice(&[7; 32]).unwrap();
         let identity = |is_compressed| {
-            let point = secret.verifying_key().to_sec1_point(is_compressed);
+            let point = secret.verifying_key().to_encoded_point(is_compressed);
             KeyIdentity::of_wallet(&format!("02{}", hex::encode(point))).unwrap()
         };
         assert_eq!(identity(true), identity(false));
