@@ -87,7 +87,7 @@ pub(crate) async fn create(
     let body = AuditBody {
         export: Box::pin(export).await?,
         evidence: EvidenceWriter::new(automation.journal().clone(), tenant_id, range, may_commit, checkpoint),
-        bytes: format!("{}\n", json!(Header::new(Period { from, until }))).into_bytes(),
+        bytes: format!("{}\n", json!(Header::new(Period::new(from, until)))).into_bytes(),
         lines: VecDeque::new(),
     };
     let body = Box::pin(reader.answer(Box::new(body))).await?;

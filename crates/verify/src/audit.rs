@@ -11,8 +11,8 @@ mod filter;
 mod format;
 mod journal;
 mod report;
+mod restores;
 
-use bowline_records::restore::RestoreRecord;
 use bowline_ves::NewerFormat;
 use serde::Deserialize;
 
@@ -20,6 +20,7 @@ pub use self::completeness::Completeness;
 pub use self::filter::{ArgumentCondition, Filter};
 pub use self::format::{EvidenceLine, Header, Period, VERSION, event_of_line};
 use self::journal::JournalReplay;
+pub use self::restores::AuditRestore;
 use crate::call::{CallReport, RuleChange};
 use crate::export::{ExportLines, LISTED_MAX};
 use crate::lines::Lines;
@@ -39,7 +40,7 @@ pub struct VerifiedAudit {
     /// The changes of actions in the period.
     pub rule_changes: Vec<RuleChange>,
     /// The restores in and after the period. A later one can have removed calls of the period.
-    pub restores: Vec<RestoreRecord>,
+    pub restores: Vec<AuditRestore>,
     /// Up to which point the list is complete, and on whose word.
     pub completeness: Completeness,
 }
@@ -53,6 +54,8 @@ pub struct AuditReader {
 
 pub(crate) struct AuditLines {
     line_count: u64,
+    /// The lines that the export has not seen.
+    own_line_count: u64,
     /// The policy without the requirements that apply to the audit as a whole.
     export_policy: Policy,
     export: ExportLines,
@@ -98,6 +101,7 @@ impl AuditLines {
         };
         Self {
             line_count: 0,
+            own_line_count: 0,
             export: ExportLines::new(&export_policy),
             export_policy,
             journal: None,
@@ -107,27 +111,38 @@ impl AuditLines {
 
     pub(crate) fn push(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
         self.line_count += 1;
-        self.verify_line(line, policy).map_err(|error| Error { line: Some(self.line_count), ..error })
+        self.verify_line(line, policy).map_err(|error| match error.line {
+            Some(_) => error,
+            None => {
+                let message = format!("line {}: {error}", self.line_count);
+                Error { message, line: Some(self.line_count), ..error }
+            }
+        })
     }
 
     fn verify_line(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
         let Some(journal) = &mut self.journal else {
+            self.own_line_count += 1;
             self.journal = Some(JournalReplay::new(parse_header(line)?.period, self.listed_max));
             return Ok(());
         };
         if line.starts_with(b"{\"audit_") {
-            let evidence =
-                serde_json::from_slice(line).map_err(|error| damaged_line(self.line_count, &error))?;
-            return journal.add_evidence(evidence);
+            self.own_line_count += 1;
+            return journal.add_evidence(serde_json::from_slice(line).map_err(|error| damaged_line(&error))?);
         }
         // The journal takes only lines that the export has verified.
-        self.export.push(line, &self.export_policy).map_err(in_export)?;
+        self.export
+            .push(line, &self.export_policy)
+            .map_err(|error| renumbered(error, self.own_line_count))?;
         journal.add_export_line(line, policy)
     }
 
     pub(crate) fn finish(self, policy: &Policy) -> Result<(VerifiedAudit, Report), Error> {
         let journal = self.journal.ok_or_else(|| Error::unreadable("the file is empty"))?;
-        let (export, mut report) = self.export.finish(&self.export_policy).map_err(in_export)?;
+        let (export, mut report) = self
+            .export
+            .finish(&self.export_policy)
+            .map_err(|error| renumbered(error, self.own_line_count))?;
         let audit = journal.finish(&export.summary, &mut report, policy)?;
         report.add_audit(&audit);
         report.meets_passkey_pins = true;
@@ -160,15 +175,18 @@ fn parse_header(line: &[u8]) -> Result<Header, Error> {
     Ok(header)
 }
 
-fn damaged_line(number: u64, error: &serde_json::Error) -> Error {
+fn damaged_line(error: &serde_json::Error) -> Error {
     let kind = if error.is_eof() { "truncated" } else { "bad_line" };
-    Error { kind: Some(kind), ..Error::invalid(format!("line {number} is incomplete or damaged: {error}")) }
+    Error { kind: Some(kind), ..Error::invalid(format!("it is incomplete or damaged: {error}")) }
 }
 
-/// The export counts only its own lines.
-fn in_export(error: Error) -> Error {
-    if error.kind.is_none() {
-        return error;
+/// Gives an error of the export, which counts only its own lines, the line's number in the whole file.
+fn renumbered(error: Error, own_line_count: u64) -> Error {
+    let Some(inner) = error.line else { return error };
+    let line = inner + own_line_count;
+    let mut message = error.message.replacen(&format!("line {inner}"), &format!("line {line}"), 1);
+    if message == error.message {
+        message = format!("line {line}: {message}");
     }
-    Error { message: format!("in the export within the audit file: {}", error.message), line: None, ..error }
+    Error { message, line: Some(line), ..error }
 }

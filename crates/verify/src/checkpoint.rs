@@ -25,6 +25,11 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// The state root after the event `sequence_end`, for example from a monitor.
+    pub fn new(stream: StreamId, sequence_end: u64, state_root: Hash) -> Self {
+        Self { tenant_id: stream.tenant_id, store_id: stream.store_id, sequence_end, state_root }
+    }
+
     pub(crate) fn stream(&self) -> StreamId {
         StreamId::new(self.tenant_id, self.store_id)
     }

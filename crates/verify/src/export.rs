@@ -311,10 +311,7 @@ impl VerifiedExport {
             "The range has no gap, and all sequence numbers, payload hashes, signatures and receipts are valid",
             format!("events {sequence_start} to {sequence_end} of store {}", stream.store_id),
         );
-        report.not_proven(format!(
-            "Only the node states that the stream ended with event {}. Events after {sequence_end} may exist; compare with a monitor of the stream.",
-            self.summary.head_sequence
-        ));
+        report.not_proven(unproven_head(&self.summary));
         // The file alone cannot contradict its head, and without witnesses an older export is no cause for doubt.
         let known_ends = policy.checkpoints.iter().filter(|known| known.stream() == *stream);
         if let Some(known_end) = known_ends.map(|known| known.sequence_end).max()
@@ -417,6 +414,13 @@ impl VerifiedExport {
             "unproven": report.unproven,
         })
     }
+}
+
+pub(crate) fn unproven_head(export: &ExportReport) -> String {
+    let ExportReport { head_sequence, sequence_end, .. } = export;
+    format!(
+        "Only the node states that the stream ended with event {head_sequence}. Events after {sequence_end} may exist; compare with a monitor of the stream."
+    )
 }
 
 impl From<ExportError> for Error {

@@ -11,6 +11,10 @@ use serde_json::value::RawValue;
 use crate::report::UNSIGNED_ROOTS;
 use crate::{Error, ErrorCode, Policy, Report};
 
+pub(crate) const UNWITNESSED_LOG: &str = "No witness was checked, so the operator may have signed another history too. Verify with a witness policy.";
+pub(crate) const UNMONITORED_LOG: &str =
+    "The log may also contain a conflicting commitment. Only a monitor of the stream rules that out.";
+
 /// Verifies the member `checkpoint` of a bundle or an approval proof.
 pub(crate) fn verify_member<'c>(
     member: Option<&RawValue>,
@@ -122,10 +126,7 @@ impl Report {
             // The earliest could be from the one dishonest witness.
             self.witnessed_at = self.witnessed_at.max(Some(at));
         }
-        self.not_proven(match witnesses.is_empty() {
-            true => "No witness was checked, so the operator may have signed another history too. Verify with a witness policy.",
-            false => "The log may also contain a conflicting commitment. Only a monitor of the stream rules that out.",
-        });
+        self.not_proven(if witnesses.is_empty() { UNWITNESSED_LOG } else { UNMONITORED_LOG });
         self.details["checkpoint"] = json!({
             "origin": origin, "size": head.size, "root": head.root, "witnesses": witnesses, "witnessed_at": self.witnessed_at,
         });

@@ -53,7 +53,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     if out == Path::new("-") {
         return Err(Failure::usage("an audit is written to a file").next("name one with --out"));
     }
-    let period = quarter.unwrap_or(Period { from, until });
+    let period = quarter.unwrap_or(Period::new(from, until));
     let call = checkpoint.add_to(within(organization, Call::post(&["api", "v1", "audits"], &period)?));
     let client = context.client()?;
     if context.prints(&client, &call) {
@@ -134,7 +134,7 @@ fn quarter_at(text: &str, now: Timestamp) -> Option<Period> {
         year * 4 + quarter - 1
     };
     let start_of = |index: u32| parse_time(&format!("{}-{:02}-01", index / 4, index % 4 * 3 + 1)).ok();
-    Some(Period { from: Some(start_of(index)?), until: Some(start_of(index + 1)?) })
+    Some(Period::new(Some(start_of(index)?), Some(start_of(index + 1)?)))
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
             ("last", "2027-01-01", "2026-10-01", "2027-01-01"),
             ("last", "2027-06-30T23:59:59Z", "2027-01-01", "2027-04-01"),
         ] {
-            let period = Period { from: parse_time(from).ok(), until: parse_time(until).ok() };
+            let period = Period::new(parse_time(from).ok(), parse_time(until).ok());
             assert_eq!(quarter_at(text, parse_time(now).unwrap()), Some(period), "{text} at {now}");
         }
         for invalid in ["2026", "2026-Q0", "2026-Q5", "Q4", "26-Q4", "99999999999-Q1"] {

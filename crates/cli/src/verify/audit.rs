@@ -8,8 +8,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use bowline_verify::audit::{ArgumentCondition, AuditReader, Filter, VerifiedAudit};
-use bowline_verify::{Error, Policy, Report};
+use bowline_verify::audit::{ArgumentCondition, AuditReader, AuditRestore, Filter, VerifiedAudit};
+use bowline_verify::{Error, ErrorCode, Policy, Report};
 use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
 
@@ -64,7 +64,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     let mut policy = options.requirements.policy(options.sequencer_key.clone());
     policy.no_successions = options.no_successions;
     policy.roots.clone_from(&options.root);
-    let filter = Filter { actions: options.action.clone(), conditions: options.conditions.clone() };
+    let filter = Filter::new(options.action.clone(), options.conditions.clone());
     let mut list = CallList::new(format, filter.clone(), options.column.clone())?;
     let (mut audit, report) = verify(context, &options, policy, &mut list)?;
     audit.rule_changes.retain(|change| filter.has_action(&change.action));
@@ -129,14 +129,23 @@ fn verify(
 }
 
 fn remedy(error: &Error) -> Option<&'static str> {
-    match error.kind? {
-        "truncated" => Some("the file is incomplete; copy it again, or ask for a new one"),
-        "bad_header" | "bad_line" | "content_hash" => {
-            Some("use the file as `bowline audit` wrote it; a reformatted copy cannot be verified")
+    Some(match (error.code, error.kind) {
+        (_, Some("truncated")) => "the file is incomplete; copy it again, or ask for a new one",
+        (_, Some("bad_header" | "bad_line" | "content_hash")) => {
+            "use the file as `bowline audit` wrote it; a reformatted copy cannot be verified"
         }
-        "bad_key" => Some("compare your key with the one that the sequencer publishes, over another channel"),
-        _ => None,
-    }
+        (_, Some("bad_key")) => {
+            "compare your key with the one that the sequencer publishes, over another channel"
+        }
+        (_, Some("unknown_root")) => {
+            "note the root that `bowline witness status` shows for the store `journal`, and then ask for a new file"
+        }
+        (ErrorCode::Invalid, _) => "ask for a new file; if that fails too, do not trust its source",
+        (ErrorCode::PolicyViolated, _) => {
+            "to see the list with its warnings, verify without that requirement"
+        }
+        _ => return None,
+    })
 }
 
 /// The lines that follow the list.
@@ -147,14 +156,7 @@ fn summary(audit: &VerifiedAudit, report: &Report, list: &CallList) -> Vec<Strin
     lines.extend(report.tenant_id.map(|id| format!("organization: {id}")));
     let changes = audit.rule_changes.iter().map(|change| format!("{}  {}", change.at, change.sentence()));
     lines.extend(section("rule changes", changes));
-    let restores = audit.restores.iter().map(|record| {
-        let effect = if record.stores.is_some() {
-            "calls and approvals may have been lost"
-        } else {
-            "nothing was lost"
-        };
-        format!("{}  {} of the database; {effect}", record.at, record.cause)
-    });
+    let restores = audit.restores.iter().map(AuditRestore::sentence);
     lines.extend(section("restores in and after the period", restores));
     let completeness = &audit.completeness;
     let mut range = vec![completeness.statement.clone()];

@@ -121,7 +121,10 @@ async fn commit_through(
                 CommitError::Raced | CommitError::OutOfRange { .. } | CommitError::NothingToCommit { .. },
             ) => races += 1,
             Err(error) => {
-                return Err(ApiError::new(Code::InternalError, format!("cannot commit the journal: {error}")));
+                return Err(ApiError::new(
+                    Code::InternalError,
+                    format!("cannot commit the journal: {error}"),
+                ));
             }
         }
     }

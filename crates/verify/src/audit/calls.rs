@@ -44,6 +44,8 @@ pub(super) struct OpenCalls {
     /// Without these, a repeated request could use its approval again, and an earlier call could succeed twice.
     bundled: BTreeSet<EventId>,
     has_earlier_call: bool,
+    /// The restore records so far that state a loss.
+    restore_count: u64,
 }
 
 struct OpenCall {
@@ -52,6 +54,8 @@ struct OpenCall {
     is_in_period: bool,
     /// Whether its definition was not the action's latest one when it was requested.
     is_outdated: bool,
+    /// The restore records that precede its request.
+    restore_count: u64,
     bytes: usize,
 }
 
@@ -64,6 +68,7 @@ impl OpenCalls {
             bytes: 0,
             bundled: BTreeSet::new(),
             has_earlier_call: false,
+            restore_count: 0,
         }
     }
 
@@ -102,6 +107,7 @@ impl OpenCalls {
             is_outdated: report.rule.is_some() && latest.is_some_and(|latest| *latest != report.definition),
             is_in_period: self.period.contains(event.at),
             outcomes_left: outcomes,
+            restore_count: self.restore_count,
             bytes: CALL_BYTES + event.envelope.payload.text().len(),
             call,
         };
@@ -131,6 +137,11 @@ impl OpenCalls {
         open.outcomes_left -= 1;
         open.is_in_period |= self.period.contains(event.at);
         Ok(self.close_if_ended(id))
+    }
+
+    /// Notes a loss of data, which concerns every call that has outcomes after it.
+    pub(super) const fn restore(&mut self) {
+        self.restore_count += 1;
     }
 
     pub(super) fn finish(self, report: &mut Report) -> Result<(), Error> {
@@ -164,7 +175,14 @@ impl OpenCalls {
         let bytes = CALL_BYTES + request.envelope.payload.text().len();
         self.open(
             id,
-            OpenCall { call, outcomes_left: outcomes, is_in_period: false, is_outdated: false, bytes },
+            OpenCall {
+                call,
+                outcomes_left: outcomes,
+                is_in_period: false,
+                is_outdated: false,
+                restore_count: 0,
+                bytes,
+            },
         )?;
         Ok(id)
     }
@@ -199,9 +217,13 @@ impl OpenCalls {
         if self.calls.get(&id)?.outcomes_left > 0 {
             return None;
         }
-        let OpenCall { mut call, is_in_period, is_outdated, bytes, .. } = self.calls.remove(&id)?;
+        let OpenCall { mut call, is_in_period, is_outdated, restore_count, bytes, .. } =
+            self.calls.remove(&id)?;
         self.requests.remove(&call.cause().event_id);
         self.bytes -= bytes;
+        if restore_count < self.restore_count {
+            call.warn("The database was restored while it was open, so an earlier decision or attempt may be missing.".to_owned());
+        }
         // An honest node can accept a call while its definition changes, but then cancels it.
         if is_outdated && call.may_have_taken_effect() {
             call.warn("Its definition had been replaced or deleted when it was requested.".to_owned());

@@ -5,10 +5,13 @@
 
 use bowline_types::{BatchId, Timestamp};
 use bowline_ves::{Commitment, ExportReport, Hash};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::Period;
+use super::{AuditRestore, Period};
 use crate::call::SequencedEvent;
+use crate::export::unproven_head;
+use crate::report::UNSIGNED_ROOTS;
+use crate::witnessed::{UNMONITORED_LOG, UNWITNESSED_LOG};
 use crate::{Error, Policy, Report};
 
 /// Allows for the clocks of different nodes.
@@ -16,6 +19,7 @@ const CLOCK_SKEW_MICROS: i64 = 600_000_000;
 
 /// The range of the journal in which no call can be missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct Completeness {
     /// The number of the file's first event.
     pub first_event: u64,
@@ -33,6 +37,8 @@ pub struct Completeness {
 
 pub(super) struct RangeCheck {
     period: Period,
+    /// When the node wrote the file, according to the node.
+    written_at: Option<Timestamp>,
     start: Option<u64>,
     event_count: u64,
     last: Option<JournalPoint>,
@@ -57,10 +63,16 @@ struct Confirmation {
     end: JournalPoint,
 }
 
+#[derive(Deserialize)]
+struct ExportHeader {
+    exported_at: Timestamp,
+}
+
 impl RangeCheck {
     pub(super) const fn new(period: Period) -> Self {
         Self {
             period,
+            written_at: None,
             start: None,
             event_count: 0,
             last: None,
@@ -69,6 +81,12 @@ impl RangeCheck {
             backdated: None,
             confirmations: Vec::new(),
         }
+    }
+
+    pub(super) fn header(&mut self, line: &[u8]) -> Result<(), Error> {
+        let ExportHeader { exported_at } = serde_json::from_slice(line).map_err(Error::unreadable)?;
+        self.written_at = Some(exported_at);
+        Ok(())
     }
 
     /// Adds the next event, and returns the number of the first.
@@ -111,6 +129,7 @@ impl RangeCheck {
     pub(super) fn finish(
         self,
         export: &ExportReport,
+        restores: &[AuditRestore],
         report: &mut Report,
         policy: &Policy,
     ) -> Result<Completeness, Error> {
@@ -132,9 +151,7 @@ impl RangeCheck {
         if let Some(root) =
             policy.roots.iter().find(|root| confirmations.iter().all(|one| one.state_root != **root))
         {
-            return Err(Error::invalid(format!(
-                "no commitment in the file has the state root {root}: the file is older than that root, was cut, or is from another history"
-            )));
+            return Err(unknown_root(*root, restores));
         }
         for confirmation in &confirmations {
             report.pin_matches.add_root(confirmation.state_root, policy);
@@ -142,19 +159,51 @@ impl RangeCheck {
         if let Some(warning) = &self.backdated {
             report.warn(warning);
         }
+        let losses: Vec<_> = restores.iter().filter(|restore| restore.affects_period).collect();
+        for loss in &losses {
+            report.warn(format!("{} Calls that took effect in that time are not listed.", loss.sentence()));
+        }
+        if let Some((written_at, until)) = self.written_at.zip(self.period.until)
+            && written_at.max(last.at) < until
+        {
+            report.warn(format!("The file was written at {written_at}, before the end of its period."));
+        }
         if export.sequence_start > 1 {
             report.not_proven("Only the node states that the events before the file's first are from before the period, and that a definition from then was still the latest.");
         }
         let confirmed = confirmations.last().map(|confirmation| confirmation.end);
+        // The statement replaces the export's own claims about its end and about other histories.
+        let head_claim = unproven_head(export);
+        let answered = [UNSIGNED_ROOTS, UNWITNESSED_LOG, UNMONITORED_LOG];
+        report.unproven.retain(|claim| {
+            *claim != head_claim && !(confirmed.is_some() && answered.contains(&claim.as_str()))
+        });
+        let mut statement = statement(self.period, last, confirmed, report.witnessed_at);
+        if !losses.is_empty() {
+            statement =
+                format!("The list lacks the calls that a restore removed. Apart from those: {statement}");
+        }
         Ok(Completeness {
             first_event: export.sequence_start,
             last_event: last.number,
             last_event_at: last.at,
             state_root: export.last_state_root,
             confirmed_through: confirmed.map(|end| end.number),
-            statement: statement(self.period, last, confirmed, report.witnessed_at),
+            statement,
         })
     }
+}
+
+fn unknown_root(root: Hash, restores: &[AuditRestore]) -> Error {
+    let mut message = format!(
+        "no commitment in the file has the state root {root}: the file is older than that root, was cut, or is from another history"
+    );
+    if let Some(AuditRestore { cause, at, .. }) =
+        restores.iter().rfind(|restore| restore.may_have_lost_events)
+    {
+        message.push_str(&format!("; the {cause} at {at} may have removed that commitment"));
+    }
+    Error { kind: Some("unknown_root"), ..Error::invalid(message) }
 }
 
 fn statement(

@@ -23,6 +23,7 @@ const OPERATORS: [(&str, Comparison); 7] = [
 
 /// The calls to list. The default selects all.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Filter {
     /// If there are any, only calls of these actions.
     pub actions: Vec<String>,
@@ -35,6 +36,11 @@ pub struct Filter {
 pub struct ArgumentCondition(Condition);
 
 impl Filter {
+    /// Selects the calls of these actions, or of all, that meet every condition.
+    pub const fn new(actions: Vec<String>, conditions: Vec<ArgumentCondition>) -> Self {
+        Self { actions, conditions }
+    }
+
     /// Whether it selects the calls or the changes of an action.
     pub fn has_action(&self, action: &str) -> bool {
         self.actions.is_empty() || self.actions.iter().any(|name| name == action)

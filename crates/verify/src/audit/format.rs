@@ -14,6 +14,7 @@ pub const VERSION: u64 = 1;
 /// The first line.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Header {
     /// [`VERSION`].
     pub bowline_audit: u64,
@@ -24,6 +25,7 @@ pub struct Header {
 /// A half-open range of time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Period {
     /// Its first moment; null for the start of the journal.
     pub from: Option<Timestamp>,
@@ -34,6 +36,7 @@ pub struct Period {
 /// A line that is not part of the export.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum EvidenceLine {
     /// The bundle of a definition that precedes the range.
     AuditDefinition(Box<RawValue>),
@@ -62,6 +65,11 @@ impl Header {
 }
 
 impl Period {
+    /// A period whose missing ends are open.
+    pub const fn new(from: Option<Timestamp>, until: Option<Timestamp>) -> Self {
+        Self { from, until }
+    }
+
     /// Whether it contains a moment.
     pub fn contains(&self, at: Timestamp) -> bool {
         self.from.is_none_or(|from| from <= at) && self.until.is_none_or(|until| at < until)

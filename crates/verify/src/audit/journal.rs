@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::calls::{Announcement, EndedCall, OpenCalls};
 use super::completeness::RangeCheck;
 use super::excerpt::Excerpts;
-use super::{EvidenceLine, Period, VerifiedAudit, event_of_line};
+use super::{AuditRestore, EvidenceLine, Period, VerifiedAudit, event_of_line};
 use crate::call::{CallReport, Definitions, RuleChange, SequencedEvent, is_outcome, is_request};
 use crate::restore::{self, Restore};
 use crate::{Error, ErrorCode, Policy, Report};
@@ -86,7 +86,9 @@ impl JournalReplay {
             }
         };
         if is_second {
-            return Err(Error::invalid("two lines of evidence of one kind precede the same event"));
+            return Err(Error::invalid(
+                "the event of the previous line of evidence is missing, or its line was reformatted",
+            ));
         }
         Ok(())
     }
@@ -95,6 +97,7 @@ impl JournalReplay {
     pub(super) fn add_export_line(&mut self, line: &[u8], policy: &Policy) -> Result<(), Error> {
         if self.excerpts.is_none() {
             self.excerpts = Some(Excerpts::new(line, policy)?);
+            self.range.header(line)?;
         } else if !line.ends_with(b"\n") {
             // The export reports a truncated line when it ends.
         } else if line.starts_with(b"{\"commitment\":") {
@@ -129,7 +132,10 @@ impl JournalReplay {
         if self.next_call.is_some() || self.next_definition.is_some() {
             return Err(Error::invalid("a line of evidence follows the last event"));
         }
-        let completeness = self.range.finish(export, report, policy)?;
+        let records = self.restores.iter();
+        let restores: Vec<_> =
+            records.filter_map(|(_, record)| AuditRestore::of(record, self.period)).collect();
+        let completeness = self.range.finish(export, &restores, report, policy)?;
         self.open_calls.finish(report)?;
         if let Some(excerpts) = self.excerpts {
             excerpts.finish(report);
@@ -141,9 +147,6 @@ impl JournalReplay {
         }
         unproven.iter().for_each(|claim| report.not_proven(claim));
         report.add_restores(&self.restores);
-        // One restore has several records if the organization has many stores.
-        let mut restores: Vec<_> = self.restores.into_iter().map(|(_, record)| record).collect();
-        restores.dedup_by_key(|record| record.epoch);
         Ok(VerifiedAudit {
             period: self.period,
             call_count: count,
@@ -208,7 +211,12 @@ impl JournalReplay {
             }
         } else if restore::is_record(event.envelope) && self.period.from.is_none_or(|from| from <= event.at) {
             // Its receipt is trusted, so the key that signed it need not be.
-            self.restores.push(restore::verify_envelope(event.envelope, &[]).map_err(Error::invalid)?);
+            let (tenant_id, record) =
+                restore::verify_envelope(event.envelope, &[]).map_err(Error::invalid)?;
+            if record.stores.is_some() {
+                self.open_calls.restore();
+            }
+            self.restores.push((tenant_id, record));
         }
         if self.current.len().max(self.rule_changes.len() + self.restores.len()) > RECORDS_MAX {
             let message =

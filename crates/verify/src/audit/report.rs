@@ -40,9 +40,6 @@ impl Report {
             self.found(call.sentence(), call.decisions_text());
         }
         self.not_proven("An audit file cannot show what a receiver did, or what was done without the node.");
-        let restores = restores.iter().map(|record| {
-            json!({ "at": record.at, "cause": record.cause, "epoch": record.epoch, "may_have_lost_events": record.stores.is_some() })
-        });
         let journal = self.details.take();
         self.details = json!({
             "valid": true,
@@ -52,7 +49,7 @@ impl Report {
             "calls": calls,
             "calls_outside_period": calls_outside_period,
             "rule_changes": rule_changes,
-            "restores": restores.collect::<Vec<_>>(),
+            "restores": restores,
         });
         if let Some(checkpoint) = journal.get("checkpoint") {
             self.details["checkpoint"] = checkpoint.clone();

@@ -29,6 +29,7 @@ pub(super) struct KnownDefinition {
 
 /// The creation, change or deletion of a named action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct RuleChange {
     /// The action's name.
     pub action: String,

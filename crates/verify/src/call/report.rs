@@ -1,4 +1,6 @@
 //! What a file proves about one call: its rule, who decided, how it ended, and what remains the node's statement.
+//!
+//! A call is `approved` or `exempt` only if its events show that. Anything that they cannot show is listed as unproven.
 
 use bowline_records::call::Requested;
 use bowline_types::{EventId, Timestamp};
@@ -14,6 +16,7 @@ use crate::{Error, ErrorCode, Policy, Report};
 
 /// A call in a report. The members that come from its request are null after an erasure.
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct CallReport {
     /// The call.
     pub id: Option<Uuid>,
@@ -54,6 +57,7 @@ pub struct CallReport {
 
 /// A person's decision on a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct CallDecision {
     /// The person's name.
     pub person: String,
@@ -196,7 +200,7 @@ impl CallReport {
         match first {
             Some(problem) if policy.proven_calls => {
                 let message = format!(
-                    "the policy requires proven calls, but the call {} is not: {problem}",
+                    "verification requires proven calls, and the call {} is in doubt. {problem}",
                     self.name()
                 );
                 Err(Error::new(ErrorCode::PolicyViolated, message))

@@ -1,4 +1,6 @@
 //! What an audit file lists, up to which point it is complete, and the ways in which an operator could try to shorten the list.
+//!
+//! Every file is correctly signed, so only the rules of audits can reject it.
 
 use bowline_verify::{ErrorCode, Policy, Report, verify};
 use bowline_ves::Hash;
@@ -51,7 +53,7 @@ fn require_everything(policy: &mut Policy) {
 }
 
 fn problem_of(file: &str) -> String {
-    check(file, |_| {}).error.expect("the file verifies").message
+    check(file, |_| {}).error.unwrap().message
 }
 
 fn column(rows: &Value, pointer: &str) -> Vec<Value> {
@@ -67,6 +69,12 @@ fn quarter() -> Journal {
     journal.pay(3, 7_000, lax, false);
     journal.define(100);
     journal
+}
+
+/// An audit file in which a limit was raised for one call, and the state root at its end.
+pub(crate) fn raised_limit() -> (String, Hash) {
+    let journal = quarter();
+    (journal.file(), journal.operator.state_root(1))
 }
 
 #[test]
@@ -146,6 +154,7 @@ fn a_call_that_began_before_the_period_is_listed_with_its_outcome() {
     let boundary = operator.define(&terms(100), hash, true);
     operator.secs = 1_000;
     let success = operator.outcome(end, 1, "refund", "succeeded");
+    operator.secs = 2_000;
     let evidence = [
         (success, json!({"audit_definition": operator.bundle(4, &[definition], &[])})),
         (success, json!({"audit_call": {"outcomes": 1, "bundle": operator.bundle(4, &steps, &[])}})),
@@ -188,12 +197,65 @@ fn only_a_monitors_root_confirms_the_end() {
     let confirmed = check(&journal.file(), |policy| policy.roots = vec![root]);
     assert_eq!(confirmed.details["completeness"]["confirmed_through"], 11);
     assert_eq!(confirmed.details["completeness"]["last_event"], 11);
+    assert!(confirmed.unproven.iter().all(|claim| !claim.contains("monitor")), "{:?}", confirmed.unproven);
 
     let unconfirmed = check(&short, |_| {});
     assert_eq!(unconfirmed.details["completeness"]["confirmed_through"], Value::Null);
     assert!(unconfirmed.details["completeness"]["statement"].as_str().unwrap().contains("operator's word"));
     let error = check(&short, |policy| policy.roots = vec![root]).error.unwrap();
     assert_eq!(error.code, ErrorCode::Invalid, "{error}");
+}
+
+#[test]
+fn a_restore_qualifies_the_list_and_the_calls_that_span_it() {
+    let mut journal = quarter();
+    let requested = refund(4, 500, hash_of(&terms(100)), true, true);
+    let mut steps = vec![journal.operator.request(&requested)];
+    journal.operator.secs = 1_000;
+    journal.operator.restore();
+    steps.extend(journal.operator.approval(steps[0], &requested, Decision::Approved));
+    journal.operator.outcome(*steps.last().unwrap(), 4, "refund", "succeeded");
+    let bundle = journal.operator.bundle(4, &steps, &[]);
+    journal.evidence.push((steps[0], json!({"audit_call": {"outcomes": 1, "bundle": bundle}})));
+    journal.pay(5, 50, hash_of(&terms(100)), false);
+
+    let report = check(&journal.file(), |_| {});
+    let is_marked: Vec<_> =
+        column(&report.details["calls"], "/warnings/0").iter().map(Value::is_string).collect();
+    assert_eq!(is_marked, [false, false, false, true, false]);
+    assert!(
+        report.details["completeness"]["statement"].as_str().unwrap().starts_with("The list lacks the calls")
+    );
+    assert_eq!(report.details["restores"][0]["known_lost_events"], 2);
+
+    // The loss begins after second 13, so it concerns only a period that reaches further.
+    for (until, is_affected) in [(13, false), (14, true)] {
+        let file =
+            journal.operator.audit(&json!({"from": time(12), "until": time(until)}), 1, &journal.evidence);
+        let report = check(&file, |_| {});
+        assert_eq!(
+            report.warnings.iter().any(|warning| warning.contains("are not listed")),
+            is_affected,
+            "{report:?}"
+        );
+    }
+}
+
+#[test]
+fn a_period_that_has_not_ended_fails_strict_verification() {
+    let journal = quarter();
+    let file = journal.operator.audit(&json!({"until": time(86_400)}), 1, &journal.evidence);
+    let error = check(&file, require_everything).error.unwrap();
+    assert!(error.message.contains("before the end of its period"), "{error}");
+}
+
+#[test]
+fn errors_name_the_line_of_the_whole_file() {
+    let file = quarter().file();
+    let number = file.lines().position(|line| line.contains("\"amount\":7000")).unwrap() + 1;
+    let error = check(&file.replace("\"amount\":7000", "\"amount\":70"), |_| {}).error.unwrap();
+    assert_eq!(error.line, Some(number as u64));
+    assert!(error.message.contains(&format!("(line {number})")), "{error}");
 }
 
 #[test]

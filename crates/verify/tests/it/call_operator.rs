@@ -111,6 +111,20 @@ impl Operator {
         self.append(draft, sequencer(), None)
     }
 
+    /// Records a restore that removed two events of the journal.
+    pub(crate) fn restore(&mut self) {
+        let last = &self.events[*self.journal_from(1).last().unwrap()].receipt;
+        let survivor = json!({
+            "head": last.sequence_number, "head_at": last.sequenced_at, "lost_through": last.sequence_number + 2, "reused_at": null,
+        });
+        let record = json!({
+            "version": 1, "epoch": Uuid::from_u128(self.events.len() as u128), "predecessor": null, "abandoned": {}, "cause": "restore",
+            "at": time(self.secs), "sources": [], "sequencer_key": sequencer().public(),
+            "stores": [names::JOURNAL_STORE, names::JOURNAL_STORE], "streams": {names::JOURNAL_STORE.to_string(): survivor},
+        });
+        self.append(self.draft(names::JOURNAL_STORE, names::RESTORED, &record), sequencer(), None);
+    }
+
     /// Gives an event that is already in the log another number.
     pub(crate) fn repeat(&mut self, index: Index) -> Index {
         let Signed { envelope, key, cause, .. } = self.events[index].clone();

@@ -1,4 +1,6 @@
 //! Audit files, and the signed definitions that give each call its rule.
+//!
+//! These files come from an honest node. The forged ones are in the tests of `bowline-verify`.
 
 use std::sync::Arc;
 
