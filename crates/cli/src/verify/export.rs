@@ -8,11 +8,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bowline_verify::export::{LISTED_MAX, VerifiedExport};
-use bowline_verify::{Error, Policy, Report};
+use bowline_verify::{Error, ErrorCode, PinKind, Policy, Report};
 use bowline_ves::{AgentPublicKey, ExportReport};
 use clap::Args;
 use serde_json::json;
 
+use super::pins::MonitorHeads;
 use super::report::{self, Requirements};
 use super::{describe_erasure, is_stdin};
 use crate::terminal::context::Context;
@@ -36,6 +37,9 @@ pub(crate) struct Options {
     /// Do not trust the successors of --sequencer-key, for example after it has leaked
     #[arg(long, requires = "sequencer_key")]
     no_successions: bool,
+    /// Fail unless the export reaches a monitor's head; FILE is from `bowline witness status --output json`
+    #[arg(long, value_name = "FILE", value_parser = MonitorHeads::read)]
+    monitor_status: Option<MonitorHeads>,
     #[command(flatten)]
     requirements: Requirements,
 }
@@ -49,6 +53,7 @@ impl Options {
     pub(crate) fn policy(&self) -> Policy {
         let mut policy = self.requirements.policy(self.sequencer_key.clone());
         policy.no_successions = self.no_successions;
+        policy.checkpoints.extend(self.monitor_status.iter().flat_map(|heads| heads.0.iter().copied()));
         policy
     }
 }
@@ -98,6 +103,11 @@ pub(crate) fn check(
         }
         Err(remedy.into_iter().fold(Failure::from(error), Failure::next))
     })?;
+    let reaches_monitor = report.pins.iter().any(|pin| pin.kind == PinKind::Checkpoint && pin.matched);
+    if !policy.checkpoints.is_empty() && !reaches_monitor {
+        let problem = "the export does not reach a head that the monitor has: it is older, was cut, or is of another stream";
+        return Err(Error::new(ErrorCode::PolicyViolated, problem).into());
+    }
     for key in export.lists.sequencer_keys.iter().map(|record| record.public_key) {
         if export.summary.sequencer_keys_pinned && !policy.sequencer_keys.contains(&key) {
             output::talk(&format!("note: 0x{key} is trusted as a successor of your sequencer key"));

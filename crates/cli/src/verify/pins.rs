@@ -1,9 +1,10 @@
-//! The sequencer keys that a verifier trusts, for documents that do not contain key successions themselves.
+//! The pins that a verifier reads from files: the successors of sequencer keys, and a monitor's stream heads.
 
 use std::path::Path;
 
-use bowline_verify::Policy;
-use bowline_ves::{AgentPublicKey, KeySuccession, follow_successions};
+use bowline_types::{StoreId, StreamId, TenantId};
+use bowline_verify::{Checkpoint, Policy};
+use bowline_ves::{AgentPublicKey, Hash, KeySuccession, follow_successions};
 use serde::Deserialize;
 
 use crate::terminal::exit::Failure;
@@ -61,4 +62,39 @@ pub(crate) fn trusted_keys(
         lineage.successors.retain(|key| *key != lineage.pinned);
     }
     Ok(keys)
+}
+
+/// The streams that a monitor has seen commitments of.
+#[derive(Debug, Clone)]
+pub(crate) struct MonitorHeads(pub(crate) Vec<Checkpoint>);
+
+#[derive(Deserialize)]
+struct MonitorStatus {
+    streams: Vec<MonitoredStream>,
+}
+
+#[derive(Deserialize)]
+struct MonitoredStream {
+    tenant_id: TenantId,
+    store_id: StoreId,
+    sequence_number: u64,
+    state_root: Option<Hash>,
+}
+
+impl MonitorHeads {
+    pub(crate) fn read(path: &str) -> Result<Self, String> {
+        let text = bowline_files::read_text(path.as_ref()).map_err(|error| error.to_string())?;
+        let status: MonitorStatus = serde_json::from_str(&text).map_err(|error| {
+            format!("it is not the output of `bowline witness status --output json`: {error}")
+        })?;
+        let mut heads = Vec::new();
+        for MonitoredStream { tenant_id, store_id, sequence_number, state_root } in status.streams {
+            let stream = StreamId::new(tenant_id, store_id);
+            heads.extend(state_root.map(|root| Checkpoint::new(stream, sequence_number, root)));
+        }
+        if heads.is_empty() {
+            return Err("the monitor has seen no commitment of any stream".to_owned());
+        }
+        Ok(Self(heads))
+    }
 }
