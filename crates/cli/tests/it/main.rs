@@ -154,6 +154,7 @@ mod triggers_queue;
 mod triggers_reorgs;
 mod two_nodes;
 mod verify_anchor;
+mod verify_audit;
 mod verify_corpus;
 mod wire;
 
@@ -211,6 +212,7 @@ mod surroundings;
 mod whole_product;
 mod witness_peers;
 mod witness_restores;
+mod witnessed_erasures;
 mod witnesses;
 
 on_both! {

@@ -1,4 +1,6 @@
 //! Correctly signed histories of one call, true and false. The verifier must agree with a model that knows only the story.
+//!
+//! Each history is verified as a bundle and as an audit file. The generator is seeded, so a failure repeats.
 
 use bowline_verify::{ErrorCode, Policy, Report, Verdict, verify};
 use bowline_workflow::hash_of;
@@ -280,6 +282,26 @@ fn false_stories() -> Vec<(Story, &'static str)> {
         (Story { definition: Definition::Raised, ..exempt.clone() }, "not those of the hash"),
         (Story { definition: Definition::Withheld, ..exempt }, "no signed definition"),
     ]
+}
+
+/// False bundles in the format of version 0.4.0, each with a name and its problem.
+pub(crate) fn false_bundles() -> Vec<(&'static str, String, &'static str)> {
+    let names = [
+        "two-successes",
+        "another-action",
+        "a-resolved-rejection",
+        "an-erased-rejection",
+        "a-skipped-rejection",
+    ];
+    let mut bundles = Vec::new();
+    for (name, (story, problem)) in names.into_iter().zip(false_stories()) {
+        bundles.push((
+            name,
+            Story { format: 3, definition: Definition::Unrecorded, ..story }.sign().bundle,
+            problem,
+        ));
+    }
+    bundles
 }
 
 #[test]

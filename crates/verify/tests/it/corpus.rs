@@ -2,7 +2,11 @@
 //!
 //! The expected results are written here, never taken from the verifier. `BOWLINE_WRITE_CORPUS=1` rewrites `corpus/`.
 
+mod calls;
+mod false_stories;
+
 use bowline_verify::verify;
+use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 
 use crate::forger::{self, RELEASED, ROOT, read, released};
@@ -83,7 +87,7 @@ impl Corpus {
             ),
             (
                 " under another key",
-                json!({ "sequencer_keys": [forger::key().public()] }),
+                json!({ "sequencer_keys": [SecretKey::from_seed([8; 32]).public()] }),
                 "invalid",
                 "sequencer",
             ),
@@ -371,6 +375,8 @@ fn every_case_has_its_verdict_and_the_corpus_is_current() {
     corpus.exports();
     corpus.events();
     corpus.selections();
+    corpus.false_stories();
+    corpus.calls();
     let lines: Vec<_> = corpus.cases.iter().map(Value::to_string).collect();
     generated("cases.json", &format!("[\n{}\n]\n", lines.join(",\n")));
 }

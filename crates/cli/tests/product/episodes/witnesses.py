@@ -2,10 +2,11 @@
 
 from counterparty import Counterparty
 from deployment import check, until
-from organization import action, trigger
+from organization import JOURNAL, action, trigger
 
+from episodes.actions import call, define, ends
 from episodes.retention import approve_an_order
-from episodes.stories import WORKFLOW, review
+from episodes.stories import APPROVE, WORKFLOW, decide, review, sign_in
 
 
 def configure(site, section):
@@ -24,6 +25,26 @@ def prove_an_order(org, *witnesses):
     site.cli("prove", order, "--tenant", org.id, "--witnessed", "--timeout", "90", "--out", bundle)
     cosigners = site.cli("verify", "bundle", bundle, "--policy", policy)["checkpoint"]["witnesses"]
     check(len(cosigners) == len(witnesses), f"the bundle is cosigned by {cosigners}")
+
+
+def audit_a_refund(org, monitor):
+    """An audit with an approved call meets the last policy and the monitor's root, and only if it is witnessed."""
+    person = sign_in(org)
+    define(org, org.receiver(), approval={"role": "APPROVER"})
+    made = call(org, 500)
+    decide(org, made["approval_id"], APPROVE, person)
+    ends(org, made, "succeeded")
+    file, policy = org.site.folder / "witnessed.ndjson", org.site.folder / "policy"
+    org.cli("audit", "--witnessed", "--timeout", "90", "--out", file)
+    journal = next(head for head in monitor.cli("status")["streams"] if head["store_id"] == JOURNAL)
+    root, end = journal["state_root"], journal["sequence_number"]
+    # The journal may have grown, and a file must not be older than the root.
+    org.cli("audit", "--witnessed", "--timeout", "90", "--out", file)
+    report = org.cli("verify", "audit", file, "--policy", policy, "--root", root, "--proven-calls")
+    check([one["approval"] for one in report["calls"]] == ["approved"], f"the audit lists {report['calls']}")
+    check(report["completeness"]["confirmed_through"] == end, f"the monitor has {journal}: {report['completeness']}")
+    org.cli("audit", "--out", file)
+    org.cli("verify", "audit", file, "--policy", policy, exits=(1,))
 
 
 def episode_alone_only_a_restore_raises_an_alarm(org):
@@ -54,6 +75,7 @@ def episode_alone_only_a_restore_raises_an_alarm(org):
         heads = monitor.cli("status")["streams"]
         # The proof has committed the approvals, but not necessarily the journal.
         check(len(heads) == 2 and any(head["state_root"] for head in heads), f"the monitor's heads are {heads}")
+        audit_a_refund(org, monitor)
         check(not (alarms := witness.open_alarms() + monitor.open_alarms()), f"further alarms: {alarms}")
     finally:
         witness.stop()

@@ -1,0 +1,33 @@
+//! The corpus's calls: correctly signed bundles that no honest node writes, and audit files.
+
+use bowline_ves::Hash;
+use serde_json::json;
+
+use super::{Corpus, generated};
+use crate::audit_files::raised_limit;
+use crate::call_histories::false_bundles;
+
+impl Corpus {
+    pub(super) fn calls(&mut self) {
+        self.command = "bundle";
+        for (name, bundle, problem) in false_bundles() {
+            self.made(&format!("bundle-with-{name}"), bundle, "invalid", problem);
+        }
+
+        let (text, root) = raised_limit();
+        let file = generated("audit.ndjson", &text);
+        self.genuine("audit", &file, "when amount is above 10000");
+        let confirmed = "The pinned state root confirms this";
+        self.case("audit with a monitor's root", &[&file], json!({"roots": [root]}), "verified", confirmed);
+        self.case(
+            "audit with another root",
+            &[&file],
+            json!({"roots": [Hash::ZERO]}),
+            "invalid",
+            "another history",
+        );
+        let lines = text.split_inclusive('\n').filter(|line| !line.contains("\"amount\":7000"));
+        let shortened = generated("audit-without-a-call.ndjson", &lines.collect::<String>());
+        self.case("audit without a call", &[&shortened], json!({}), "invalid", "is missing");
+    }
+}
