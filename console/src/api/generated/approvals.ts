@@ -1634,6 +1634,7 @@ export interface components {
       at: string;
       event_id: string;
       key: string;
+      key_holder: string;
       method: components["schemas"]["SignInMethod"];
       number: number;
       on_behalf_of?: string | null;

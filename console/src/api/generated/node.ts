@@ -662,6 +662,16 @@ export interface paths {
     post?: never;
     delete?: never;
   };
+  "/api/v1/audits": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["create_audit_file"];
+    delete?: never;
+  };
   "/api/v1/backups": {
     parameters: {
       query?: never;
@@ -3382,6 +3392,10 @@ export interface components {
       data: components["schemas"]["RecordedAction"][];
       next?: string | null;
     };
+    AuditRequest: {
+      from?: string | null;
+      until?: string | null;
+    };
     Backfilled: {
       blocks: components["schemas"]["Gap"][];
       not_recovered: string[];
@@ -3761,6 +3775,7 @@ export interface components {
     };
     CheckpointRecoveryRequest: {
       checkpoint?: string;
+      log_key?: string | null;
       from?: number;
       records?: Record<string, unknown>[];
     };
@@ -5063,6 +5078,8 @@ export interface components {
     };
     ProofBundle: {
       checkpoint?: Record<string, unknown> | null;
+      definitions?: Record<string, unknown>[];
+      erasure_proofs?: Record<string, unknown>[];
       events: Record<string, unknown>[];
       format: string;
       manifest: Record<string, unknown>;
@@ -7241,6 +7258,29 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["AuditLogPage"];
+        };
+      };
+    };
+  };
+  create_audit_file: {
+    parameters: {
+      query?: {
+        checkpoint?: string;
+      };
+      header?: {
+        "X-Organization-ID"?: string | null;
+      };
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["AuditRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/x-ndjson": string;
         };
       };
     };
