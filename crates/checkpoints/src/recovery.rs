@@ -6,12 +6,16 @@
 use std::collections::BTreeMap;
 
 use bowline_store::StoreError;
+use bowline_store::continuity::epochs::{self, Epoch, Stage};
 use bowline_tlog::{SignedCheckpoint, Statement, TreeHead, stream_tag};
 use bowline_types::StreamId;
 
 use crate::local_copy::LocalCopy;
 use crate::log::Log;
 use crate::tables::{Batch, Cursor, LogRow, Record, State, Tables};
+
+/// After a restore, the time in which all nodes start and one of them recovers the log.
+const RECOVERY_MICROS_MAX: i64 = 120_000_000;
 
 impl Tables {
     /// Makes the log wait for the entries of a tree that may have been signed.
@@ -64,16 +68,25 @@ impl Log {
 
     /// The log's row, or `None` while a larger checkpoint is being recovered. A monitor would report the smaller one as a rollback.
     ///
-    /// If this node cannot recover it, the rollback is real, and the row is returned.
+    /// If no node can recover it, the rollback is real, and the row is returned.
     pub(crate) async fn read_unless_recovering(&self) -> Result<Option<LogRow>, StoreError> {
         // The appender holds the lock from extending the copy until it has saved the checkpoint, so the row is never older.
         let copied_size = self.local_copy().await.map_or(0, |copy| copy.head.size);
         let row = self.tables.read().await?;
+        let status = epochs::status(self.line.store.as_ref()).await?;
+        let unstated = status.last_loss().filter(|loss| Some(loss.id) != row.state.epoch);
         let is_recovering = match row.state.required {
+            // This node's copy can lag, so the lost entries may be only with another node or in the replaced store.
+            _ if unstated.is_some_and(|loss| self.may_be_recovering(loss)) => true,
             Some(required) => self.local_copy().await?.has(required.size - 1).await?,
             None => row.state.is_signed_outdated() || copied_size > row.state.signed_size(),
         };
         Ok((row.state.is_forked || !is_recovering).then_some(row))
+    }
+
+    fn may_be_recovering(&self, loss: &Epoch) -> bool {
+        let age_micros = self.line.clock.now().micros().saturating_sub(loss.at.micros());
+        loss.stage != Stage::Recorded || (!loss.sources.is_empty() && age_micros < RECOVERY_MICROS_MAX)
     }
 
     async fn can_recover(&self, copy: &LocalCopy, size: u64, required: TreeHead) -> Result<bool, StoreError> {
