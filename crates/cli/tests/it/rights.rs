@@ -67,6 +67,10 @@ impl Tenant {
         let of_tenant = api.and("x-organization-id", &tenant_id.to_string());
         let trigger = of_tenant.post("/api/v1/triggers", trigger().to_string()).await.body()["data"].clone();
         let endpoint = of_tenant.post("/api/v1/endpoints", endpoint().to_string()).await.body();
+        let action = json!({"action_type": "rest", "config": {"url": closed_url()}, "callers": []});
+        assert_eq!(of_tenant.ask("PUT", "/api/v1/actions/refund", action.to_string()).await.status, 200);
+        // This commits the journal, which a credential that only reads cannot do.
+        assert_eq!(of_tenant.post("/api/v1/audits", "{}").await.status, 200);
         let agent_id = author.agent_id;
         let key = async || make_key(api, tenant_id, agent_id, json!({})).await.1;
         Self {
@@ -172,6 +176,7 @@ impl Tenant {
             "/queue",
             "/inbound",
             "/stories",
+            "/audits",
             "/action",
             "/calls",
             "/applied-files",
