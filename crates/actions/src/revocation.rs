@@ -47,8 +47,11 @@ impl Service {
     /// Cancels the open calls of revoked clients, so that their approvers do not decide in vain. Dispatch sends none of them anyway.
     pub(crate) async fn cancel_revoked_calls(&self) -> Result<(), CallError> {
         for client in calls::open_clients(&self.engine).await? {
+            let read_at = self.now();
             let keys = self.keys_of(client.tenant_id, &client.caller).await?;
             let Some(cutoff) = keys.cutoff() else { continue };
+            // A later call may have been made with a new key that this list lacks. The next pass decides on it.
+            let cutoff = cutoff.min(read_at);
             let mut after = Uuid::nil();
             loop {
                 let page = calls::open_before(&self.engine, &client, cutoff, after).await?;
