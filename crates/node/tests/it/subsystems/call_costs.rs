@@ -63,9 +63,14 @@ async fn call_takes_few_statements_and_commits(database: Arc<TestDatabase>) {
 
     // Background tasks only add to a call's count, so the smallest one is its own.
     let mut fewest = u64::MAX;
-    let calls = 40;
+    let mut calls = 0;
     let mut commits_before = 0;
-    for key in 0..=calls {
+    // On a busy machine, a background task can overlap each of the first 40 calls.
+    for key in 0..=400 {
+        if key > 40 && fewest <= STATEMENTS_MAX {
+            break;
+        }
+        calls = key;
         let before = statements.load(Ordering::Relaxed);
         let called = rig.admin.post("/api/v1/actions/refund/calls?wait=30", request(key)).await.success();
         assert_eq!(called["data"]["state"], "succeeded");
