@@ -68,7 +68,8 @@ pub(crate) mod threshold {
 }
 
 const RESTART: &str = "bowline doctor --check indexer_endpoints; if they are healthy: docker compose restart ponder-indexers (systemctl \
- restart bowline-ponder-indexers), which resumes from the checkpoint";
+ restart bowline-ponder-indexers), which resumes from the checkpoint; if you removed a chain on purpose, add its ID to \
+ INDEXER_RETIRED_CHAINS";
 
 const STOPPED: &str = "fix the cause; the indexer resumes automatically (for endpoint status: bowline doctor --check indexer_endpoints)";
 

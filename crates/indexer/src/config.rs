@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use alloy_json_abi::JsonAbi;
 use bowline_evm::{TimeLimits, endpoint_addresses};
 use bowline_types::{EvmAddress, Secret, json_value};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value;
 
 pub use self::followed::{FactoryConfig, IntervalConfig, ReadConfig, TransferConfig};
@@ -30,6 +30,9 @@ const TAKEN_NAMES: [&str; 3] = ["line", "casper", "chain"];
 pub struct Config {
     /// The chains that are indexed.
     pub chains: Vec<ChainConfig>,
+    /// The IDs of chains that are no longer indexed. Their events are kept, and health checks ignore them.
+    #[serde(deserialize_with = "chain_ids")]
+    pub retired_chains: Vec<u64>,
     /// Seconds after which a chain is taken over from a process that died.
     pub lease_secs: u64,
     /// RPC timeout in seconds.
@@ -44,12 +47,25 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             chains: Vec::new(),
+            retired_chains: Vec::new(),
             lease_secs: 15,
             call_secs_max: 30,
             // Blocks come every few seconds: after an outage of any length a chain is read again within half a minute.
             breaker_open_secs: 5,
             status_address: None,
         }
+    }
+}
+
+/// Accepts a list, or comma-separated text from the environment.
+fn chain_ids<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u64>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        Value::String(text) => {
+            let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
+            let invalid = |word| D::Error::custom(format!("`{word}` is not a chain ID, such as 84532"));
+            words.map(|word| word.parse().map_err(|_| invalid(word))).collect()
+        }
+        list => serde_json::from_value(list).map_err(D::Error::custom),
     }
 }
 
@@ -170,6 +186,13 @@ impl Config {
             if !seen.insert(chain.chain_id) {
                 problems
                     .push(format!("indexer.chains[{index}]: the chain {} is listed twice", chain.chain_id));
+            }
+            if self.retired_chains.contains(&chain.chain_id) {
+                problems.push(format!(
+                    "indexer.retired_chains (INDEXER_RETIRED_CHAINS) lists the chain {}, which is still configured: \
+                     remove its endpoints, or remove it from this list",
+                    chain.chain_id
+                ));
             }
             let of_chain = chain.problems();
             problems.extend(of_chain.into_iter().map(|problem| format!("indexer.chains[{index}].{problem}")));

@@ -87,13 +87,18 @@ impl Part for IndexerPart {
         if !look.wants_any(CHECKS) {
             return Vec::new();
         }
+        let status = look.answers.node(&["api", "v1", "indexer", "status"]).await;
+        let retired = status.as_ref().map(retired_chains).unwrap_or_default();
         // A process that only indexes may be named beside the node.
-        let answer = match look.answers.listener(NAME, &["status"]).await {
-            Some(answer) => answer,
-            None => look.answers.node(&["api", "v1", "indexer", "status"]).await,
-        };
-        let chains = answer.and_then(|answer| chains(&answer));
-        let sources = look.store.as_ref().map_err(Clone::clone).and_then(|store| store.sources.clone());
+        let answer = look.answers.listener(NAME, &["status"]).await.unwrap_or(status);
+        let mut chains = answer.and_then(|answer| chains(&answer));
+        let mut sources = look.store.as_ref().map_err(Clone::clone).and_then(|store| store.sources.clone());
+        if let Ok(chains) = &mut chains {
+            chains.retain(|chain| !retired.contains(&chain.chain_id));
+        }
+        if let Ok(sources) = &mut sources {
+            sources.retain(|source| !retired.contains(&source.chain_id));
+        }
         bowline_part::run(CHECKS, &IndexerFacts { chains, sources, now: look.now }, look)
     }
 
@@ -125,7 +130,8 @@ impl Part for IndexerPart {
             Some(address) => Some(StatusListener::bind(address, indexer.clone()).await?),
             None => None,
         };
-        let state = IndexerRoutes { indexer: indexer.clone(), line: line.clone(), runs_here };
+        let retired_chains = self.config.retired_chains.clone();
+        let state = IndexerRoutes { indexer: indexer.clone(), line: line.clone(), runs_here, retired_chains };
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(state)),
             facts: vec![Arc::new(ChainFigures { indexer, runs_here })],
@@ -147,6 +153,15 @@ fn chains(status: &Value) -> Fact<Vec<ChainFacts>> {
         Ok(ChainFacts { name: name.clone(), ..facts })
     };
     by_name.iter().map(chain).collect()
+}
+
+/// The IDs of the chains that a node's status reports as retired.
+fn retired_chains(status: &Value) -> Vec<u64> {
+    let chains = status["data"]["chains"].as_array().into_iter().flatten();
+    chains
+        .filter(|chain| chain["state"] == "retired")
+        .filter_map(|chain| chain["chain_id"].as_u64())
+        .collect()
 }
 
 /// The chains that this process indexes.

@@ -32,6 +32,7 @@ on_both! {
     triggers_chain {
         every_address_tells_how_far_a_chain_is,
         an_endpoint_without_new_blocks_is_not_progress,
+        a_retired_chain_passes_the_health_checks,
         a_person_has_blocks_compared_again,
         a_chains_events_are_proven_like_any_others,
         a_person_finds_out_when_a_trigger_would_have_fired,

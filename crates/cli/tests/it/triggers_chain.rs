@@ -60,6 +60,43 @@ pub(crate) async fn an_endpoint_without_new_blocks_is_not_progress(site: Arc<Tes
     until(async || indexer.get("/ready").await.status == 200).await;
 }
 
+pub(crate) async fn a_retired_chain_passes_the_health_checks(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let registry = Registry::deploy(&chain).await;
+    let indexing = site.node("data").config(&settings(&registry));
+    let mut node = indexing.start().await;
+    registry.give(1, 3_500, "quality").await;
+    until_indexed(&node.api(), &registry).await;
+    node.terminate();
+    node.ended().await;
+    let age = if site.database_url().is_some() { "interval '2 hours'" } else { "7200000000" };
+    site.execute_past("data", &format!("UPDATE sources SET updated_at = updated_at - {age}")).await;
+    let database_url = site.database_url().unwrap_or_default();
+    let doctor = async |node: &Node| {
+        let mut environment = vec![("BOWLINE_URL", node.address()), ("BOWLINE_API_KEY", ADMIN_KEY)];
+        if !database_url.is_empty() {
+            environment.push(("DATABASE_URL", &database_url));
+        }
+        let words = ["doctor", "--check", "indexer_lag", "--check", "indexer_endpoints"];
+        bowline_in(&site.path(""), &environment, &words, "").await
+    };
+
+    let rejected = indexing.env("INDEXER_RETIRED_CHAINS", "31337").refused().await;
+    assert!(rejected.must(2).stderr.contains("still configured"), "{rejected:?}");
+
+    // Endpoints that are missing by mistake must still be noticed.
+    let unconfigured = site.node("data").config("{}");
+    let mut node = unconfigured.start().await;
+    assert!(doctor(&node).await.must(2).stdout.contains("INDEXER_RETIRED_CHAINS"));
+    node.terminate();
+    node.ended().await;
+
+    let node = unconfigured.env("INDEXER_RETIRED_CHAINS", "1, 31337").start().await;
+    assert_eq!(one_chain(&node.api()).await["state"], "retired");
+    doctor(&node).await.must(0);
+    until_indexed(&node.api(), &registry).await;
+}
+
 pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;

@@ -232,7 +232,7 @@ pub struct ChainElsewhere {
     /// The stream that contains its logs.
     #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
-    /// `elsewhere`.
+    /// `elsewhere`, or `retired` for a chain in `indexer.retired_chains`.
     pub state: String,
     /// The last indexed block.
     pub block: Option<u64>,
@@ -257,17 +257,18 @@ pub(super) async fn status(
     let kept = checkpoint::checkpoints(state.line.store.as_ref()).await?;
     let runs_here = state.runs_here;
     let own = if runs_here { state.indexer.status() } else { Vec::new() };
-    Ok(data(IndexerState { runs_here, chains: chains(own, &kept) }))
+    Ok(data(IndexerState { runs_here, chains: chains(own, &kept, &state.retired_chains) }))
 }
 
 /// The status of this process's chains, and the stored state of the others.
-fn chains(own: Vec<ChainStatus>, kept: &[ChainCheckpoint]) -> Vec<IndexedChain> {
+fn chains(own: Vec<ChainStatus>, kept: &[ChainCheckpoint], retired: &[u64]) -> Vec<IndexedChain> {
     let others = kept.iter().filter(|kept| own.iter().all(|chain| chain.chain_id != kept.chain_id));
     let others = others.map(|kept| {
+        let state = if retired.contains(&kept.chain_id) { "retired" } else { "elsewhere" };
         IndexedChain::Elsewhere(ChainElsewhere {
             chain_id: kept.chain_id,
             stream: kept.stream,
-            state: "elsewhere".to_owned(),
+            state: state.to_owned(),
             block: kept.block.map(|block| block.number),
             block_hash: kept.block.map(|block| block.hash),
             generation: kept.generation,

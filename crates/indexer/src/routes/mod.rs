@@ -22,6 +22,8 @@ pub struct IndexerRoutes {
     pub line: bowline_line::Handle,
     /// Whether this process indexes.
     pub runs_here: bool,
+    /// The IDs of the chains that are no longer indexed.
+    pub retired_chains: Vec<u64>,
 }
 
 /// The routes and their description, which needs no state.

@@ -103,6 +103,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("ANCHOR_LEASE_SECS", "anchor.lease_secs"),
     name("ANCHOR_POLL_MS", "anchor.poll_ms"),
     name("INDEXER_STATUS_ADDRESS", "indexer.status_address"),
+    name("INDEXER_RETIRED_CHAINS", "indexer.retired_chains"),
     name("BOWLINE_PUBLIC_URL", "approvals.public_url"),
     name("CASPER_CHAIN_NAME", "approvals.casper.chain_name"),
     name("CASPER_NODE_URL", "approvals.casper.node_url"),
