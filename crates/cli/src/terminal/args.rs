@@ -23,7 +23,7 @@ pub(crate) struct GlobalArgs {
     #[arg(value_parser = parse_url)]
     pub(crate) url: Url,
 
-    /// The API key; for a local server, defaults to DATA/admin.key
+    /// The API key; for a local server, defaults to DATA/admin.key, or else to `BOOTSTRAP_ADMIN_API_KEY`
     #[arg(long, global = true, env = "BOWLINE_API_KEY", value_name = "KEY", hide_env_values = true)]
     pub(crate) api_key: Option<String>,
 

@@ -178,7 +178,7 @@ impl Context {
         let text = match bowline_files::read_text(&path) {
             Ok(text) => text,
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Ok(None);
+                return Ok(bootstrap_key());
             }
             Err(error) => {
                 return Err(Failure::new(
@@ -192,6 +192,13 @@ impl Context {
         let in_shell = format!("$(cat {})", quoted(&path.to_string_lossy()));
         Ok((!secret.is_empty()).then(|| ApiKey::new(secret).in_shell(in_shell)))
     }
+}
+
+/// A node that has this variable writes no `admin.key`, and commands in its container inherit the variable.
+fn bootstrap_key() -> Option<ApiKey> {
+    let key = std::env::var("BOOTSTRAP_ADMIN_API_KEY").ok()?;
+    let key = key.trim();
+    (!key.is_empty()).then(|| ApiKey::new(key).in_shell("$BOOTSTRAP_ADMIN_API_KEY".to_owned()))
 }
 
 /// Runs a command that uses the network.

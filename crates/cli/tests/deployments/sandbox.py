@@ -183,8 +183,8 @@ class Container:
         until(f"the probes of {self.spec.name}", is_ready)
 
     def execute(self, *command: str, stdin: str = "", exits: Sequence[int] = (0,), env: dict[str, str] | None = None) -> str:
-        """Like `docker exec`. An operator passes the administrator's key if it is not in the data folder."""
-        env = {"BOWLINE_API_KEY": self.spec.env.get("BOOTSTRAP_ADMIN_API_KEY", "")} | self.spec.env | (env or {})
+        """Like `docker exec`."""
+        env = self.spec.env | (env or {})
         done = subprocess.run([*self.enter, *command], env=env, input=stdin, capture_output=True, text=True, timeout=WAIT_SECS)
         assert done.returncode in exits, f"{self.spec.name}: {command} exited with {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout or done.stderr
