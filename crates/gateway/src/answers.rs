@@ -377,6 +377,8 @@ pub struct ListenState {
     pub loopback: bool,
     /// Whether it serves TLS, or its settings name the proxies in front of it.
     pub tls_or_proxy: bool,
+    /// A private address whose `X-Forwarded-For` was ignored in the last hour.
+    pub untrusted_proxy: Option<String>,
     /// `required` or `disabled`.
     pub auth: String,
 }

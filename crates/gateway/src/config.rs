@@ -35,6 +35,8 @@ pub struct Config {
     pub trust_proxy_headers: bool,
     /// The addresses and networks of those proxies.
     pub trust_proxy_allowlist: Networks,
+    /// Whether the default gateway is also such a proxy. In a container, a proxy on the host connects from that address.
+    pub trust_proxy_gateway: bool,
     /// Whether registering an agent key requires a signature by that key (proof of possession).
     pub require_proof_of_possession: bool,
     /// Whether ingest, event pages and entity history respond as StateSet's clients expect, where the two APIs conflict. Requests
@@ -62,6 +64,7 @@ impl Default for Config {
             metrics_ip_allowlist: Networks::default(),
             trust_proxy_headers: false,
             trust_proxy_allowlist: Networks::default(),
+            trust_proxy_gateway: false,
             require_proof_of_possession: false,
             stateset_responses: false,
             rate_limits: RateLimitConfig::default(),
@@ -103,20 +106,27 @@ const BOOTSTRAP_KEY_CHARS_MIN: usize = 8;
 impl Config {
     /// The part that the listener's extractors use.
     pub fn access(&self, vital_paths: Vec<String>) -> AccessConfig {
-        let proxies = match self.trust_proxy_headers {
-            true => self.trust_proxy_allowlist.clone(),
-            false => Networks::default(),
-        };
         AccessConfig {
             auth: self.auth.clone(),
             rate_limits: self.rate_limits,
             administrators: self.admin_ip_allowlist.clone(),
-            proxies,
+            proxies: self.trusted_proxies(),
             cross_origins: self.cors_origins.clone(),
             vital_paths,
             without_query: Queryless::default(),
             log_requests: self.log_requests,
         }
+    }
+
+    fn trusted_proxies(&self) -> Networks {
+        if !self.trust_proxy_headers {
+            return Networks::default();
+        }
+        let mut proxies = self.trust_proxy_allowlist.clone();
+        if self.trust_proxy_gateway {
+            proxies.add_default_gateway();
+        }
+        proxies
     }
 
     /// The faults of these settings; empty if there are none.
@@ -163,7 +173,7 @@ impl Config {
         if self.auth.jwt_secret.as_ref().is_some_and(|secret| secret.reveal().len() < 32) {
             problems.push("api.auth.jwt_secret (JWT_SECRET) has fewer than 32 bytes".to_owned());
         }
-        if self.trust_proxy_headers && self.trust_proxy_allowlist.is_empty() {
+        if self.trust_proxy_headers && self.trusted_proxies().is_empty() {
             problems.push(
                 "api.trust_proxy_headers (TRUST_PROXY_HEADERS) is true and api.trust_proxy_allowlist \
                  (TRUST_PROXY_ALLOWLIST) is empty: list the trusted proxies"

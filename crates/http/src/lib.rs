@@ -49,6 +49,7 @@ pub use audit_log::Action;
 pub use auth::{
     ApiKeySecret, BegunSession, KeyRegistry, Networks, OpenIdAccount, OpenIdClient, OpenIdError,
     OpenIdRegistration, PageCookie, Principal, SingleSignOn, SsoConfig, SsoGrant, TokenClaims, sign_token,
+    untrusted_proxy,
 };
 #[doc(hidden)]
 pub use bowline_route_macros::endpoint;

@@ -4758,6 +4758,7 @@ export interface components {
       auth: string;
       loopback: boolean;
       tls_or_proxy: boolean;
+      untrusted_proxy?: string | null;
     };
     LogEpoch: {
       abandoned: {

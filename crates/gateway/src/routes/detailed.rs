@@ -221,7 +221,8 @@ fn listen(api: &Api) -> ListenFacts {
     let host = api.config.host;
     let address = std::net::SocketAddr::new(host, api.config.port).to_string();
     let tls_or_proxy = api.config.tls.certificate_file.is_some() || api.config.trust_proxy_headers;
-    ListenFacts { address, loopback: host.is_loopback(), tls_or_proxy, auth }
+    let untrusted_proxy = bowline_http::untrusted_proxy();
+    ListenFacts { address, loopback: host.is_loopback(), tls_or_proxy, untrusted_proxy, auth }
 }
 
 fn sequencer(api: &Api) -> SequencerFacts {

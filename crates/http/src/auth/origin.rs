@@ -2,13 +2,24 @@
 //!
 //! Any client can send `X-Forwarded-For`, so it is trusted only from the proxies that the operator names, and only up
 //! to the last address that is not such a proxy. An unknown origin is on no list.
+//!
+//! The clients of a proxy that is not named share one address, and so one limit on sign-ins. [`untrusted_proxy`] reports
+//! such a proxy to `doctor`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use axum::extract::ConnectInfo;
 use axum::http::{Extensions, HeaderMap};
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+/// How long an untrusted proxy is reported after its last request.
+const UNTRUSTED_PROXY_TTL: Duration = Duration::from_secs(3_600);
+
+/// The last untrusted proxy, and when it was seen. It is global because all listeners of a process trust the same proxies.
+static UNTRUSTED_PROXY: Mutex<Option<(IpAddr, Instant)>> = Mutex::new(None);
 
 /// Addresses and networks: a list, or one text with commas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,6 +36,12 @@ impl Networks {
         self.0.iter().any(|network| network.contains(&address))
     }
 
+    /// Adds the IPv4 default gateway, if there is one. In a container, it is the source of the host's connections to a published port.
+    pub fn add_default_gateway(&mut self) {
+        let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+        self.0.extend(default_gateway(&routes).map(IpNet::from));
+    }
+
     fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, String> {
         let words: Vec<&str> = words.map(str::trim).collect();
         // A list that is made of unset variables would admit every address.
@@ -33,6 +50,33 @@ impl Networks {
         }
         words.into_iter().filter(|word| !word.is_empty()).map(network).collect::<Result<_, _>>().map(Self)
     }
+}
+
+/// The private address from which this process recently received an `X-Forwarded-For` that it ignored.
+pub fn untrusted_proxy() -> Option<IpAddr> {
+    let (address, seen_at) = (*UNTRUSTED_PROXY.lock().unwrap_or_else(PoisonError::into_inner))?;
+    (seen_at.elapsed() < UNTRUSTED_PROXY_TTL).then_some(address)
+}
+
+/// Ignores public addresses, so that a client on the internet cannot make `doctor` suggest trusting it.
+fn record_untrusted_proxy(address: IpAddr) {
+    let is_private = match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
+    };
+    if is_private || address.is_loopback() {
+        *UNTRUSTED_PROXY.lock().unwrap_or_else(PoisonError::into_inner) = Some((address, Instant::now()));
+    }
+}
+
+/// Parses Linux's routing table, which prints each address as a hexadecimal number in the machine's byte order.
+fn default_gateway(routes: &str) -> Option<IpAddr> {
+    routes.lines().find_map(|line| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [_, "00000000", gateway, _, _, _, _, "00000000", ..] = columns[..] else { return None };
+        let gateway = Ipv4Addr::from(u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes());
+        (!gateway.is_unspecified()).then_some(gateway.into())
+    })
 }
 
 fn network(word: &str) -> Result<IpNet, String> {
@@ -119,6 +163,7 @@ impl Origins {
         let hops = claims.flat_map(|value| value.to_str().unwrap_or("?").rsplit(','));
         for hop in hops {
             if !self.proxies.contains(client) {
+                record_untrusted_proxy(client);
                 return Some(client);
             }
             client = address(hop.trim())?;
@@ -149,6 +194,18 @@ mod tests {
             headers.append("x-forwarded-for", claim.parse().unwrap());
         }
         origins.client(peer.parse().unwrap(), &headers).map(|address| address.to_string())
+    }
+
+    #[test]
+    fn the_gateway_is_that_of_the_default_route() {
+        let header = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n";
+        let other_routes = "eth0 000012AC 00000000 0001 0 0 0 0000FFFF 0 0 0\ntun0 00000000 0100080A 0003 0 0 0 00000080 0 0 0\n";
+        let default_route = "eth0\t00000000\t010012AC\t0003\t0\t0\t0\t00000000\t0\t0\t0\n";
+        assert_eq!(default_gateway(&[header, other_routes].concat()), None);
+        assert_eq!(
+            default_gateway(&[header, other_routes, default_route].concat()),
+            Some([172, 18, 0, 1].into())
+        );
     }
 
     #[test]

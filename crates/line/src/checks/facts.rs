@@ -281,6 +281,9 @@ pub struct ListenFacts {
     /// Whether it serves TLS, or its settings name the proxies in front of it.
     #[serde(default)]
     pub tls_or_proxy: bool,
+    /// A private address whose `X-Forwarded-For` was ignored in the last hour.
+    #[serde(default)]
+    pub untrusted_proxy: Option<std::net::IpAddr>,
     /// Whether requests need a credential.
     pub auth: Authentication,
 }

@@ -444,6 +444,16 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
             "anyone who can reach the node has full access",
             "set AUTH_MODE=required and restart the node",
         )
+    } else if let Some(proxy) = listen.untrusted_proxy {
+        Finding::warn(
+            format!(
+                "{proxy} forwards requests but is not a trusted proxy, so its clients share one address and can lock each other out"
+            ),
+            format!(
+                "if it is your proxy, set TRUST_PROXY_HEADERS=true and add {proxy} to TRUST_PROXY_ALLOWLIST; \
+                 for a proxy on a container's host, set TRUST_PROXY_GATEWAY=true"
+            ),
+        )
     } else if !listen.loopback && listen.tls_or_proxy {
         Finding::ok("the node requires a credential, and serves TLS or leaves it to a trusted proxy")
     } else if !listen.loopback {

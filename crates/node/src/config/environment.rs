@@ -70,6 +70,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("METRICS_IP_ALLOWLIST", "api.metrics_ip_allowlist"),
     name("TRUST_PROXY_HEADERS", "api.trust_proxy_headers"),
     name("TRUST_PROXY_ALLOWLIST", "api.trust_proxy_allowlist"),
+    name("TRUST_PROXY_GATEWAY", "api.trust_proxy_gateway"),
     name("RATE_LIMIT_PER_MINUTE", "api.rate_limits.per_minute"),
     name("RATE_LIMIT_WINDOW_SECONDS", "api.rate_limits.window_secs"),
     name("RATE_LIMIT_MAX_ENTRIES", "api.rate_limits.entries_max"),

@@ -85,6 +85,7 @@ pub(super) fn node() -> NodeFacts {
             address: "127.0.0.1:8080".to_owned(),
             loopback: true,
             tls_or_proxy: false,
+            untrusted_proxy: None,
             auth: Authentication::Required,
         },
         sequencer: SequencerFacts { sequencer_id: String::new(), key_version: 1, public_key: String::new() },
