@@ -1,4 +1,3 @@
-# syntax=docker/dockerfile:1
 # One image for every role: `docker build --build-arg BOWLINE_COMMIT=$(git rev-parse HEAD) -t bowline .`
 
 FROM rust:1.95-bookworm AS build
@@ -22,13 +21,15 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 10001 bowline \
     && useradd --system --uid 10001 --gid bowline --no-create-home --home-dir /var/lib/bowline bowline \
+    && install --directory /etc/bowline \
     && install --directory --owner bowline --group bowline --mode 0700 /var/lib/bowline /var/backups/bowline /data/sidecar
 COPY --from=build /built/bowline /usr/local/bin/bowline
 RUN for name in stateset-sequencer-admin accumen accucli accustress caxton; do ln -s bowline "/usr/local/bin/$name"; done \
     && ln -s /usr/local/bin/bowline /usr/bin/casper-sidecar
 # Commands follow this link to the store of a Casper sidecar, if its settings file is mounted.
 RUN ln -s /etc/casper-sidecar/config.toml /var/lib/bowline/casper-sidecar.toml
-COPY config/runbook.yaml /etc/bowline/runbook.yaml
+# Without a mode, the file would keep the permissions that the checkout's umask gave it.
+COPY --chmod=0644 config/runbook.yaml /etc/bowline/runbook.yaml
 ENV BOWLINE_DATA=/var/lib/bowline BOWLINE_LOG_OUTPUT=stdout
 USER bowline
 WORKDIR /var/lib/bowline

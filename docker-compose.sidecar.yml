@@ -18,6 +18,7 @@ services:
     volumes:
       - ./infrastructure/sidecar/sidecar-config.toml:/etc/casper-sidecar/config.toml:ro
       - sidecar-data:/data/sidecar
+      - sidecar-backups:/var/backups/bowline
     restart: unless-stopped
     stop_grace_period: 40s
     healthcheck:
@@ -41,6 +42,8 @@ services:
       DATABASE_URL: postgres://postgres:${POSTGRES_PASSWORD:?run ./scripts/make-env.sh}@postgres:5432/erc8004_backend
       REDIS_URL: redis://redis:6379
       METRICS_IP_ALLOWLIST: ${METRICS_IP_ALLOWLIST:-10.0.0.0/8,172.16.0.0/12,192.168.0.0/16}
+      TRUST_PROXY_GATEWAY: ${TRUST_PROXY_GATEWAY:-true}
+      INDEXER_STATUS_URL: http://ponder-indexers:42069
       CASPER_CHAIN_NAME: ${CASPER_CHAIN_NAME:-casper-test}
       CASPER_SIDECAR_URL: http://casper-sidecar:7777/rpc
       CASPER_SIDECAR_SSE_URL: http://casper-sidecar:19999/events
@@ -51,6 +54,7 @@ services:
       - "${BOWLINE_BIND:-127.0.0.1}:3001:3001"
     volumes:
       - backend-data:/var/lib/bowline
+      - backups:/var/backups/bowline
     depends_on:
       postgres: { condition: service_healthy }
       redis: { condition: service_healthy }
@@ -68,5 +72,6 @@ services:
 
 volumes:
   backend-data:
+  sidecar-backups:
   sidecar-data:
     name: cewce_sidecar_data

@@ -18,6 +18,10 @@ x-bowline: &bowline
     REDIS_URL: redis://redis:6379
     # What comes through a published port comes from the bridge's network, not from this machine.
     METRICS_IP_ALLOWLIST: ${METRICS_IP_ALLOWLIST:-10.0.0.0/8,172.16.0.0/12,192.168.0.0/16}
+    # With TRUST_PROXY_HEADERS=true, this trusts a proxy on this machine, whose requests come from the bridge's gateway.
+    TRUST_PROXY_GATEWAY: ${TRUST_PROXY_GATEWAY:-true}
+    # For `docker compose exec api-gateway bowline doctor`.
+    INDEXER_STATUS_URL: http://ponder-indexers:42069
   restart: unless-stopped
   # A process that is asked to stop gets its 25 s to finish what it has begun.
   stop_grace_period: 40s
@@ -76,6 +80,7 @@ services:
       - "${BOWLINE_BIND:-127.0.0.1}:8080:8080"
     volumes:
       - gateway-data:/var/lib/bowline
+      - &backups backups:/var/backups/bowline
     depends_on: &neighbours
       postgres: { condition: service_healthy }
       redis: { condition: service_healthy }
@@ -85,12 +90,14 @@ services:
     command: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "triggers"]
     tmpfs: &own-folder
       - /var/lib/bowline:uid=10001,gid=10001,mode=0700
+    volumes: [*backups]
     depends_on: *neighbours
 
   action-workers:
     <<: *bowline
     command: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "worker"]
     tmpfs: *own-folder
+    volumes: [*backups]
     depends_on: *neighbours
 
   ponder-indexers:
@@ -100,6 +107,7 @@ services:
       - "${BOWLINE_BIND:-127.0.0.1}:42069:42069"
     volumes:
       - indexer-data:/var/lib/bowline
+      - *backups
     depends_on:
       postgres: { condition: service_healthy }
     healthcheck:
@@ -111,3 +119,4 @@ volumes:
   redis-data:
   gateway-data:
   indexer-data:
+  backups:

@@ -77,7 +77,13 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -107,11 +113,15 @@ spec:
               command: [sh, -c, "curl --fail --silent 127.0.0.1:9090/metrics | grep -qx 'caxton_cluster_degraded 0'"]
             periodSeconds: 5
             timeoutSeconds: 4
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           resources:
             requests: { cpu: "1", memory: 512Mi }
             limits: { memory: 4Gi }
           volumeMounts:
             - { name: data, mountPath: /var/lib/bowline }
+            - { name: data, mountPath: /var/backups/bowline, subPath: backups }
             - { name: config, mountPath: /etc/caxton/config.yaml, subPath: config.yaml }
             - { name: certs, mountPath: /etc/caxton/certs, readOnly: true }
       volumes:

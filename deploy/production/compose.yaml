@@ -9,6 +9,8 @@ x-environment: &environment
   # For commands run with `docker compose exec`.
   BOWLINE_API_KEY: ${BOOTSTRAP_ADMIN_API_KEY}
   BOWLINE_BACKUP_DESTINATION: ${BOWLINE_BACKUP_DESTINATION:-/var/backups/bowline}
+  # With TRUST_PROXY_HEADERS=true, this trusts a proxy on this machine, whose requests come from the bridge's gateway.
+  TRUST_PROXY_GATEWAY: ${TRUST_PROXY_GATEWAY:-true}
 
 x-mounts:
   - &settings ./bowline.yaml:/etc/bowline/bowline.yaml:ro

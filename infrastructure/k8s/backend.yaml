@@ -25,6 +25,7 @@ spec:
         runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: backend
           image: bowline:0.5.0
@@ -48,15 +49,21 @@ spec:
           readinessProbe:
             httpGet: { path: /ready, port: approvals }
             periodSeconds: 5
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           resources:
             requests: { cpu: 250m, memory: 256Mi }
             limits: { memory: 2Gi }
           volumeMounts:
             - { name: data, mountPath: /var/lib/bowline }
+            - { name: backups, mountPath: /var/backups/bowline }
       volumes:
         # Rotated keys and the marks that detect a database rewind must outlive the pod.
         - name: data
           persistentVolumeClaim: { claimName: backend }
+        - name: backups
+          persistentVolumeClaim: { claimName: backend-backups }
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -77,3 +84,13 @@ spec:
     app: backend
   ports:
     - { name: approvals, port: 3001, targetPort: approvals }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: backend-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 20Gi

@@ -80,6 +80,7 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: casper-sidecar
           image: bowline:0.5.0
@@ -100,15 +101,21 @@ spec:
           readinessProbe:
             httpGet: { path: /block, port: rest }
             periodSeconds: 5
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           resources:
             requests: { cpu: 250m, memory: 256Mi }
             limits: { memory: 2Gi }
           volumeMounts:
             - { name: data, mountPath: /data/sidecar }
+            - { name: backups, mountPath: /var/backups/bowline }
             - { name: config, mountPath: /etc/casper-sidecar, readOnly: true }
       volumes:
         - name: data
           persistentVolumeClaim: { claimName: casper-sidecar }
+        - name: backups
+          persistentVolumeClaim: { claimName: casper-sidecar-backups }
         - name: config
           configMap: { name: casper-sidecar }
 ---
@@ -124,3 +131,13 @@ spec:
     - { name: rest, port: 18888, targetPort: rest }
     - { name: admin, port: 18887, targetPort: admin }
     - { name: events, port: 19999, targetPort: events }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: casper-sidecar-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 50Gi

@@ -107,6 +107,8 @@ def pod(site: Site, name: str, template: Any, secrets: Objects, maps: Objects) -
         files = secrets[volume["secret"]["secretName"]] if "secret" in volume else files
         for file, content in files.items():
             (folder / file).write_text(content)
+        if not files:
+            (folder / mount.get("subPath", "")).mkdir(exist_ok=True)
         (spec.read_only if files else spec.writable)[mount["mountPath"]] = folder / mount.get("subPath", "")
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     for probe in (value for key, value in container.items() if key.endswith("Probe")):

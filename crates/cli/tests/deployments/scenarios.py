@@ -117,6 +117,7 @@ def hosted_actions(site: Site) -> None:
 
 def single_container(site: Site) -> None:
     spec = image(site, "bowline")
+    spec.writable["/var/backups/bowline"] = site.volume("bowline-backups")
     spec.http_probes = ["8080/ready"]
     (node,) = start(site, [spec])
     jobs.approval(node)
@@ -222,6 +223,9 @@ def check_sidecar(sidecar: Container, backend: Container) -> None:
 def start(site: Site, specs: Sequence[Spec]) -> list[Container]:
     for spec in specs:
         spec.env |= PROXY
+        # A backup in a container's own layer would be deleted by the upgrade that it was taken for.
+        backups = spec.writable.get("/var/backups/bowline")
+        assert backups is None or "/layer-" not in str(backups), f"{spec.name} has no volume for backups"
     containers = [Container(site, spec).start() for spec in specs]
     for container in containers:
         container.wait_until_ready()

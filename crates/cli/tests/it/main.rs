@@ -418,6 +418,8 @@ tests! { Sqlite:
         alerts_and_dashboards_ask_for_what_is_measured,
         what_alerts_count_is_there_at_zero,
         what_alerts_say_to_type_exists,
+        pods_meet_the_restricted_standard,
+        doctor_reports_an_untrusted_proxy,
         the_casper_sidecars_files_start_what_there_is,
     }
     roles {

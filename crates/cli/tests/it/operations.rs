@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::casper::listener;
-use crate::node::{bowline, bowline_in, run_program};
+use crate::node::{ADMIN_KEY, bowline, bowline_in, run_program};
 use crate::site::{TestSite, closed_port, closed_url, from_xtask, until};
 
 /// How the names of our own metrics begin.
@@ -304,7 +304,8 @@ pub(crate) async fn the_compose_file_starts_what_there_is(site: Arc<TestSite>) {
         assert_eq!(words, ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", role]);
         let of_service = service["environment"].as_object().unwrap().keys();
         let known = bowline_node::environment();
-        for variable in of_service {
+        // `doctor` reads the indexer's URL, which is no setting of a node.
+        for variable in of_service.filter(|variable| *variable != "INDEXER_STATUS_URL") {
             assert!(known.iter().any(|(name, _)| name == variable), "{name}: {variable} is not read");
         }
         is_usable(&site, &environment, role).await;
@@ -361,6 +362,7 @@ pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<TestSit
 
     let manifest = text("infrastructure/k8s/sidecar.yaml");
     let parts = manifest.split("\n---\n").map(|part| serde_saphyr::from_str::<Value>(part).unwrap());
+    let parts = parts.filter(|part| part["metadata"]["name"] != "casper-sidecar-backups");
     let parts: BTreeMap<String, Value> =
         parts.map(|part| (part["kind"].as_str().unwrap().to_owned(), part)).collect();
     assert!(parts.values().all(|part| part["metadata"]["name"] == "casper-sidecar"));
@@ -416,6 +418,45 @@ pub(crate) async fn the_backends_files_start_what_there_is(site: Arc<TestSite>) 
         assert!(environment.iter().any(|(name, value)| name == switch && value == "true"), "{switch}");
     }
     is_usable(&site, &environment, "gateway").await;
+}
+
+/// Checks the fields that Kubernetes' Pod Security Standard "restricted" requires.
+pub(crate) async fn pods_meet_the_restricted_standard(_: Arc<TestSite>) {
+    for path in [
+        "deploy/cluster/kubernetes.yaml",
+        "infrastructure/k8s/backend.yaml",
+        "infrastructure/k8s/sidecar.yaml",
+    ] {
+        let manifest = text(path);
+        let mut resources =
+            manifest.split("\n---\n").map(|part| serde_saphyr::from_str::<Value>(part).unwrap());
+        let workload = resources.find(|resource| resource["spec"]["template"].is_object()).unwrap();
+        let pod = &workload["spec"]["template"]["spec"];
+        assert_eq!(pod["securityContext"]["runAsNonRoot"], true, "{path}");
+        assert_eq!(pod["securityContext"]["seccompProfile"]["type"], "RuntimeDefault", "{path}");
+        for container in pod["containers"].as_array().unwrap() {
+            let context = &container["securityContext"];
+            assert_eq!(context["allowPrivilegeEscalation"], false, "{path}");
+            assert_eq!(context["capabilities"], serde_json::json!({ "drop": ["ALL"] }), "{path}");
+        }
+    }
+}
+
+pub(crate) async fn doctor_reports_an_untrusted_proxy(site: Arc<TestSite>) {
+    let spec = site.node("data").env("TRUST_PROXY_HEADERS", "true").env("TRUST_PROXY_ALLOWLIST", "127.0.0.2");
+    let node = spec.start().await;
+    // As in a container, the command has only the node's own variables.
+    let environment = [("BOWLINE_URL", node.address()), ("BOOTSTRAP_ADMIN_API_KEY", ADMIN_KEY)];
+    let doctor =
+        async || bowline_in(&site.path(""), &environment, &["doctor", "--check", "exposure"], "").await;
+    let client = node.api().and("x-forwarded-for", "192.0.2.7");
+
+    assert_eq!(client.located_at([127, 0, 0, 2].into()).post("/session", "{}").await.status, 200);
+    doctor().await.must(0);
+
+    assert_eq!(client.post("/session", "{}").await.status, 200);
+    let report = doctor().await;
+    assert!(report.must(1).stdout.contains("add 127.0.0.1 to TRUST_PROXY_ALLOWLIST"), "{report:?}");
 }
 
 pub(crate) async fn the_units_start_what_there_is(site: Arc<TestSite>) {
