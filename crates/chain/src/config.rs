@@ -32,6 +32,15 @@ const BLOCK_TIME_MS_MIN: u64 = 100;
 /// Pages of 64 KiB that a module may have at most.
 pub(crate) const PAGES_MAX: u32 = 256;
 
+/// The follower that a settings file places on the sequencer's machine. After a loss of data, it counts as a peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalFollower {
+    /// The URL of its listener.
+    pub url: String,
+    /// Whether its data folder exists.
+    pub has_data: bool,
+}
+
 /// Contract chain settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -44,6 +53,9 @@ pub struct Config {
     /// The `api_address` or `rpc_address` URLs of the chain's other nodes. A follower fetches blocks from them; a sequencer checks
     /// them to detect that it has been replaced.
     pub peers: Vec<String>,
+    /// Not a setting: the importer of the original's configuration file sets it.
+    #[serde(skip)]
+    pub local_follower: Option<LocalFollower>,
     /// The keys authorized to produce blocks, each 64 hex digits. A sequencer always trusts its own key.
     pub sequencers: Vec<Account>,
     /// The keys of additional nodes with reserved slots for reading blocks from this node, each 64 hex digits. Nodes in `sequencers`
@@ -237,6 +249,7 @@ impl Default for Config {
             id: None,
             mode: Mode::default(),
             peers: Vec::new(),
+            local_follower: None,
             sequencers: Vec::new(),
             followers: Vec::new(),
             min_followers: 0,

@@ -207,6 +207,10 @@ impl ChainHandle {
         if let Role::Stopped(reason) = shared.progress.role() {
             return Err(Refused { code: ChainCode::Unavailable, message: reason.to_string() });
         }
+        if shared.progress.is_recovering() {
+            let message = "the chain is recovering blocks after a loss of data; try again".to_owned();
+            return Err(Refused { code: ChainCode::Unavailable, message });
+        }
         let view = shared.state().view();
         if view.header().is_none() && !transaction.is_unsigned() {
             let message = "the chain is starting; try again".to_owned();

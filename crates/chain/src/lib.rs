@@ -38,6 +38,7 @@ mod promotion;
 mod rebuild;
 mod receipts;
 mod recheck;
+mod recovery;
 pub mod responses;
 mod routes;
 mod rpc;
@@ -54,8 +55,8 @@ pub use activation::Activation;
 pub use block_clock::ClockConfig;
 pub use bowline_records::chain::verify_call;
 pub use config::{
-    Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,
-    StateConfig, WasmConfig,
+    Config, ExecutionConfig, GenesisAccount, LocalFollower, Mode, PoolConfig, ReservedNamespace, Rules,
+    SnapshotConfig, StateConfig, WasmConfig,
 };
 pub use handle::{
     Blocks, ChainHandle, ChainStatus, Committed, LastBlock, PeerStatus, SetAside, Stall, StallCause, Told,

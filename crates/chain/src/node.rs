@@ -31,7 +31,7 @@ use crate::producer::Producing;
 use crate::state::{State, StateError, StateSettings};
 use crate::sync::{Peer, Peers};
 use crate::tables::Tables;
-use crate::{archive, rebuild};
+use crate::{archive, rebuild, recovery};
 
 /// The time after which another process takes over from one that died.
 const LEASE_TTL: Duration = Duration::from_secs(10);
@@ -108,8 +108,11 @@ impl ChainNode {
         let missing = || BuildError::Setting("chain.id is missing: specify the chain ID".to_owned());
         let chain = config.id.clone().ok_or_else(missing)?;
         let blocks = BlockLine::new(&line, chain.clone(), Arc::clone(&key), config.events_on_line)?;
+        let mut config = config.clone();
+        let follower = recovery::local_follower(line.store.as_ref(), &chain, &config).await;
+        config.peers.extend(follower.map_err(LineError::from)?);
         let peers = Peer::all(&config.peers)?;
-        let config = &with_chain_rules(config, &blocks, &peers).await?;
+        let config = &with_chain_rules(&config, &blocks, &peers).await?;
         let (rules, own) = (config.rules(), Account(key.public().to_bytes()));
         let tables = Tables::open(line.store.engine(), chain.clone()).await.map_err(LineError::from)?;
         let role = role(config, blocks.handover().await?);
@@ -134,6 +137,11 @@ impl ChainNode {
         let round_max =
             Duration::from_millis(config.block_time_ms).saturating_mul(SLOW_ROUNDS).max(SLOW_TIME_MIN);
         let progress = Progress::new(role, state.view().height(), round_max);
+        if !peers.is_empty() {
+            // Transactions can arrive before the producer has asked its peers.
+            let loss = recovery::open_loss(line.store.as_ref(), &chain, last.as_ref()).await;
+            progress.set_recovering(loss.map_err(LineError::from)?.is_some());
+        }
         if let Some(tip) = tip
             && last.is_none_or(|last| last.header.height < tip.height)
         {

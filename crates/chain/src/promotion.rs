@@ -12,6 +12,7 @@ use bowline_ves::{AgentPublicKey, SecretKey, Signature};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 use crate::config::Mode;
 use crate::handle::{ChainHandle, Role, Shared};
@@ -145,7 +146,12 @@ impl ChainHandle {
     pub async fn promote(&self, force: bool) -> Result<Promotion, PromotionError> {
         let shared = self.shared();
         match shared.progress.role() {
-            Role::Sequencer { .. } => return Err(PromotionError::IsSequencer),
+            Role::Sequencer { .. } => match shared.open_loss().await? {
+                Some(loss) if force && shared.progress.is_recovering() => {
+                    return shared.abandon_lost_blocks(loss).await;
+                }
+                _ => return Err(PromotionError::IsSequencer),
+            },
             Role::Stopped(reason) => return Err(PromotionError::IsStopped(reason.to_string())),
             Role::Follower if !shared.progress.is_leading() => return Err(PromotionError::IsStandby),
             Role::Follower => {}
@@ -187,7 +193,12 @@ impl ChainHandle {
                 None
             }
         };
+        // A follower whose own store has lost data has now caught up, or was forced to continue.
+        if let Some(loss) = shared.open_loss().await? {
+            shared.note_recovered(loss).await?;
+        }
         let tip = shared.hand_over(epoch, own, true).await?;
+        shared.progress.set_recovering(false);
         shared.progress.set_role(Role::Sequencer { epoch });
         tracing::warn!(
             component = "chain",
@@ -229,6 +240,29 @@ impl ChainHandle {
 }
 
 impl Shared {
+    /// Ends a sequencer's wait for its peers. In a new epoch, those that have later blocks leave them, and forward their transactions.
+    async fn abandon_lost_blocks(&self, loss: Uuid) -> Result<Promotion, PromotionError> {
+        if !self.progress.is_leading() {
+            return Err(PromotionError::IsStandby);
+        }
+        let seen = self.peers.look().await;
+        if let Some(best) = self.furthest_header(&seen).await {
+            self.wait_for(&best).await.map_err(|_| PromotionError::Behind(self.lag_behind(&seen)))?;
+        }
+        let epoch = self.next_epoch(&seen).await?;
+        let tip = self.hand_over(epoch, Account(self.key.public().to_bytes()), true).await?;
+        // The role comes first, or the producer could continue in the previous epoch.
+        self.progress.set_role(Role::Sequencer { epoch });
+        self.note_recovered(loss).await?;
+        tracing::warn!(
+            component = "chain",
+            epoch,
+            height = tip.height,
+            "Blocks that the store has lost are abandoned"
+        );
+        Ok(Promotion { epoch, height: tip.height, has_yielded: false, transactions: 0 })
+    }
+
     /// Leaves the making of blocks to the candidate, and returns the header of the last block. A repeated wish gets the same answer.
     pub(crate) async fn yield_to(&self, request: &YieldRequest) -> Result<SignedHeader, YieldError> {
         let refuse = |problem: String| Err(YieldError::Refused(problem));

@@ -369,6 +369,7 @@ mod tests {
     fn a_peer_that_was_at_fault_comes_after_the_others() {
         let urls = ["http://a".to_owned(), "http://b".to_owned()];
         let head = |height| Head {
+            is_replaying: false,
             chain_id: "test".parse().unwrap(),
             rules: Rules { pages_max: 64, unsigned: false },
             mode: Mode::Sequencer,

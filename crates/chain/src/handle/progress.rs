@@ -114,6 +114,8 @@ pub(super) struct Facts {
     /// The peers' height when this follower had no block yet.
     joins_at: Height,
     chunks_received: u64,
+    /// Whether other nodes may have blocks that the store has lost.
+    is_recovering: bool,
     hindrance: Option<Hindrance>,
     /// When the block was begun that is being made.
     round_began: Option<Instant>,
@@ -216,6 +218,15 @@ impl Progress {
     pub(crate) fn lacks_up_to(&self) -> Option<Height> {
         let is_stopped = matches!(self.role(), Role::Stopped(_));
         self.facts().lacks_up_to.filter(|_| !is_stopped)
+    }
+
+    pub(crate) fn set_recovering(&self, is_recovering: bool) {
+        self.facts().is_recovering = is_recovering;
+    }
+
+    /// Whether the state may lack transactions that were executed, so that new ones cannot be validated.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.facts().is_recovering
     }
 
     /// A follower without blocks begins to fetch a chain of this height.

@@ -4,7 +4,7 @@
 //! The process may die after any of them; the next round starts from the line's last block. A full disk, an
 //! unavailable database or a contract that breaks execution delays blocks and loses no transaction. Peers are
 //! polled from before the first block on, to detect a takeover. A sequencer whose store is an older copy first
-//! fetches the lost blocks from them. Only the pool holds waiting transactions.
+//! fetches the lost blocks from them (`recovery`). Only the pool holds waiting transactions.
 
 mod making;
 mod pace;
@@ -33,6 +33,9 @@ use crate::sync::{PeerHead, statuses};
 
 /// Time between two polls of the peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Time between two polls of the peers that a recovery waits for.
+const RECOVERY_PERIOD: Duration = Duration::from_millis(500);
 
 /// Time between two sweeps of the pool.
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
@@ -114,7 +117,18 @@ impl<'s> Producing<'s> {
                 return false;
             }
             match self.lost_blocks(&seen).await {
-                Ok(None) => return true,
+                Ok(None) => match self.shared.finish_recovery(&seen).await {
+                    Ok(None) => return true,
+                    Ok(Some(obstacle)) => {
+                        self.shared.progress.set_recovering(true);
+                        self.shared.progress.hinder(StallCause::Peers, obstacle);
+                        sleep(RECOVERY_PERIOD).await;
+                    }
+                    Err(error) => {
+                        self.shared.report(&error);
+                        sleep(RECOVERY_PERIOD).await;
+                    }
+                },
                 Ok(Some(height)) => {
                     tracing::warn!(
                         component = "chain",
@@ -161,6 +175,7 @@ impl Term for Producing<'_> {
         if !self.recover().await {
             return;
         }
+        self.shared.progress.set_recovering(false);
         tokio::select! {
             () = self.make_blocks() => {}
             () = self.watch_peers() => {}
@@ -169,6 +184,11 @@ impl Term for Producing<'_> {
 
     async fn stand_by(&mut self) {
         self.shared.become_standby().await;
+        // The process that has the lease recovers the blocks.
+        let has_other_nodes = self.shared.progress.is_recovering() || !self.shared.peers.all().is_empty();
+        if has_other_nodes && let Ok(loss) = self.shared.open_loss().await {
+            self.shared.progress.set_recovering(loss.is_some());
+        }
     }
 
     fn ended(&mut self, _lease: &Lease) {

@@ -42,6 +42,9 @@ pub(crate) struct Head {
     pub(crate) snapshots: Vec<Height>,
     /// Its host's time; older releases do not report it.
     pub(crate) time: Option<bowline_types::Timestamp>,
+    /// Whether it has stored blocks after `header` that it has yet to execute.
+    #[serde(default)]
+    pub(crate) is_replaying: bool,
 }
 
 impl Head {

@@ -83,6 +83,8 @@ async fn head(State(nodes): State<Nodes>) -> Result<Json<Head>, Refusal> {
     let snapshots = shared.ledger.snapshots.clone();
     let snapshots = compute(move || snapshots.list()).await.map_err(failed)?.unwrap_or_default();
     let beginning = shared.ledger.line.beginning().await.map_err(failed)?;
+    // This is read before the header, which may advance meanwhile.
+    let is_replaying = shared.progress.lacks_up_to().is_some();
     Ok(Json(Head {
         chain_id: shared.chain.clone(),
         rules: shared.rules,
@@ -91,6 +93,7 @@ async fn head(State(nodes): State<Nodes>) -> Result<Json<Head>, Refusal> {
         first: beginning.map_or(0, |beginning| beginning.first()),
         snapshots,
         time: Some(shared.clock.now()),
+        is_replaying,
     }))
 }
 
@@ -130,6 +133,13 @@ async fn blocks(
         shared.ledger.line.beginning().await.map_err(failed)?.map_or(0, |beginning| beginning.first());
     if range.from < first.max(1) {
         return Err(missing(&format!("this node's earliest block is {}", first.max(1))));
+    }
+    // Only followers present a pass. A full disk must not keep them from the blocks, and the next connection tries again.
+    let pass = headers.get(PASS_HEADER).and_then(|value| NodePass::parse(value.to_str().ok()?));
+    if pass.is_some_and(|pass| pass.counts(&shared.chain, shared.clock.now()))
+        && let Err(error) = shared.note_followed().await
+    {
+        tracing::warn!(component = "chain", %error, "Cannot record that the chain has a follower");
     }
     let reader = Reader {
         heights: shared.progress.heights(),

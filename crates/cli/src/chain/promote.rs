@@ -16,7 +16,8 @@ use crate::terminal::output;
 /// `bowline chain promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Take over even if the sequencer does not respond. Blocks that only it has are abandoned
+    /// Take over even if the sequencer does not respond. Blocks that only it has are abandoned. On a restored sequencer, stop
+    /// waiting for its peers
     #[arg(long)]
     force: bool,
     /// Do not ask before forcing
@@ -32,11 +33,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     until_interrupted(async {
         if options.force && !options.yes {
-            agreed(
-                "Abandon an unresponsive sequencer and any blocks that only it has?",
-                "nothing has changed",
-            )
-            .await?;
+            agreed("Abandon any blocks that only unresponsive nodes have?", "nothing has changed").await?;
         }
         let promotion: Promotion = client.json(&call).await?;
         if context.is_json() {

@@ -13,6 +13,7 @@ use bowline_chain::{TxId, keys};
 use redb::{Database, ReadableTable as _, TableDefinition};
 use serde_json::{Value, json};
 
+use crate::backup_history::operate;
 use crate::casper::listener;
 use crate::chain_node::{
     COUNTER, Wallet, assert_root, begun, call, count, head, increment, receipt, settings,
@@ -277,6 +278,33 @@ pub(crate) async fn a_backup_of_a_running_sequencer_goes_on(site: Arc<TestSite>)
     let wallet = wallet.at(&node);
     wallet.does(increment()).await;
     assert_eq!(count(&api).await, wallet.next_nonce().await - 1);
+}
+
+pub(crate) async fn a_restored_sequencer_waits_for_an_unlisted_follower(site: Arc<TestSite>) {
+    let [makes, follows] = settings_of_several(&json!({}));
+    let mut makes: Value = serde_json::from_str(&makes).unwrap();
+    makes["chain"]["peers"] = json!([]);
+    let spec = site.node("data").config(&makes.to_string());
+    let mut sequencer = begun(&spec).await;
+    let follower = begun(&Spec::new(site.path("follower")).config(&follows)).await;
+    let wallet = Wallet::with_counter(&sequencer.api()).await;
+    assert_root(&follower.api(), &head(&sequencer.api()).await).await;
+    operate(&site, "backup create --destination backups").await.must(0);
+    wallet.does(increment()).await;
+    assert_root(&follower.api(), &head(&sequencer.api()).await).await;
+    stop(&mut sequencer).await;
+    operate(&site, "backup restore --replace --destination backups").await.must(0);
+
+    let sequencer = spec.start().await;
+    sequencer.until_said("list them in chain.peers").await;
+    let wallet = wallet.at(&sequencer);
+    assert!(wallet.submit(&wallet.sign(1, increment())).await.is_err());
+    Person::with_key(&site, &sequencer, ADMIN_KEY).asks("chain promote --force --yes").await;
+    // The follower leaves its later blocks, and forwards their call.
+    until(async || count(&sequencer.api()).await == 1).await;
+    let last = head(&sequencer.api()).await;
+    until(async || head(&follower.api()).await.0 > last.0).await;
+    assert_root(&follower.api(), &last).await;
 }
 
 /// Whoever floods the pool gets their own share of it alone.

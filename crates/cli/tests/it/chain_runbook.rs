@@ -87,6 +87,13 @@ impl Machine {
 
     /// Runs a line that leaves a node running, and waits until that is healthy.
     async fn starts(&mut self, command: &str) {
+        self.launch(command);
+        let health = self.at("8082");
+        until(async || health.try_ask("GET", "/health", "").await.is_ok_and(|answer| answer.status == 200))
+            .await;
+    }
+
+    fn launch(&mut self, command: &str) {
         let mut shell = Command::new(bowline_conformance::from_xtask("BOWLINE_TEST_BASH"));
         shell.args(["-c", &self.meant(command)]).current_dir(&self.folder).process_group(0);
         shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
@@ -95,9 +102,6 @@ impl Machine {
         let mut shell = shell.spawn().unwrap();
         self.group = Some(shell.id());
         assert!(shell.wait().unwrap().success(), "{command}");
-        let health = self.at("8082");
-        until(async || health.try_ask("GET", "/health", "").await.is_ok_and(|answer| answer.status == 200))
-            .await;
     }
 
     /// The process of the node that runs; none if it has ended.
@@ -240,6 +244,44 @@ pub(crate) async fn a_follower_runs_next_to_a_sequencer_that_was_tuned_down(site
     until(async || head(&machine.at("8666")).await.0 > 0).await;
     assert_root(&follower, &head(&machine.at("8666")).await).await;
     assert_eq!(machine.at("8092").get("/stats").await.json()["mode"], "follower");
+}
+
+pub(crate) async fn a_restored_sequencer_recovers_the_blocks_of_its_local_follower(site: Arc<TestSite>) {
+    const RESTORE: &str = "target/debug/bowline backup restore --replace --destination backups";
+    let mut machine = Machine::new(&site, "only");
+    machine.paste("make build && cp config/local.yaml config/production.yaml").await;
+    machine.starts(START).await;
+    machine.asks("deploy --addr acc://counter.acme --wasm counter.wasm").await.must(0);
+    machine.paste("target/debug/bowline backup create --destination backups").await;
+    let mut follower = Machine {
+        folder: machine.folder.clone(),
+        words: machine.words.clone(),
+        environment: Vec::new(),
+        group: None,
+    };
+    let start_follower = START.replace("sequencer", "follower");
+    follower.launch(&start_follower);
+    machine.increments().await;
+    let last = head(&machine.at("8666")).await;
+    let api = machine.at("8676");
+    until(async || api.try_ask("GET", "/health", "").await.is_ok()).await;
+    assert_root(&api, &last).await;
+    follower.stops().await;
+    machine.stops().await;
+
+    machine.paste(RESTORE).await;
+    machine.launch(START);
+    let health = machine.at("8082");
+    let is_waiting = |text: &str| text.contains("may have later blocks");
+    until(async || health.try_ask("GET", "/health", "").await.is_ok_and(|health| is_waiting(&health.text)))
+        .await;
+    let rejected = machine.asks("submit --contract acc://counter.acme --entry increment").await;
+    assert!(rejected.stderr.contains("recovering"), "{rejected:?}");
+    follower.launch(&start_follower);
+    until(async || machine.count().await == Some(1) && health.get("/health").await.status == 200).await;
+    machine.increments().await;
+    assert_eq!(machine.count().await, Some(2));
+    assert_root(&api, &head(&machine.at("8666")).await).await;
 }
 
 async fn a_backup_and_an_upgrade_go_back(machine: &mut Machine) {

@@ -14,6 +14,7 @@ on_both! {
     chain_faults {
         what_was_acknowledged_is_executed_once,
         a_backup_of_a_running_sequencer_goes_on,
+        a_restored_sequencer_waits_for_an_unlisted_follower,
     }
     chain_triggers {
         a_contracts_event_fires_a_trigger,
@@ -91,6 +92,7 @@ mod external {
         chain_runbook {
             the_former_chains_commands_work,
             a_follower_runs_next_to_a_sequencer_that_was_tuned_down,
+            a_restored_sequencer_recovers_the_blocks_of_its_local_follower,
         }
     }
 }

@@ -4,10 +4,11 @@
 //! than the file. What the original did not need, a follower finds out once and keeps.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use bowline_chain::{Account, Mode, Original, sequencers_of};
+use bowline_chain::{Account, LocalFollower, Mode, Original, sequencers_of};
 
 use super::environment::Process;
 use super::load::{Source, parse_expanded};
@@ -94,6 +95,10 @@ impl Config {
             })?;
             config.chain.peers = vec![sequencer];
         }
+        if config.chain.peers.is_empty() {
+            let follower = Original::read_local_follower(&tables, network.as_deref()).map_err(invalid)?;
+            config.chain.local_follower = local_follower(&follower);
+        }
         let mut remarks = AccumenRemarks { settings: original.remarks, is_temporary: false };
         if original.is_in_memory {
             let is_empty = match std::fs::read_dir(&config.data) {
@@ -144,6 +149,18 @@ impl Config {
         };
         Ok(())
     }
+}
+
+/// `None` if the file has no `local_follower` section, and so no peers for it.
+fn local_follower(follower: &Original) -> Option<LocalFollower> {
+    // Both nodes have the same TLS settings.
+    let (scheme, _) = follower.config.peers.first()?.split_once("://")?;
+    let mut address = follower.config.rpc_address.or(follower.config.api_address)?;
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let has_data = follower.data.as_ref().is_some_and(|data| data.join("chain").exists());
+    Some(LocalFollower { url: format!("{scheme}://{address}"), has_data })
 }
 
 #[cfg(test)]

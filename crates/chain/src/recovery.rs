@@ -1,0 +1,120 @@
+//! Keeps a sequencer from forking its chain after its store has lost data.
+//!
+//! Other nodes may have blocks that the store lacks, with receipts that clients have seen. So after a loss, the sequencer makes no
+//! block and accepts no transaction until every peer has responded, or an operator gives those blocks up. The producer fetches them.
+
+use bowline_store::continuity::epochs;
+use bowline_store::{LineStore, StoreError, shared_records};
+use uuid::Uuid;
+
+use crate::config::Config;
+use crate::handle::Shared;
+use crate::line::{LedgerError, LineError};
+use crate::model::{ChainId, SignedHeader};
+use crate::sync::{Peer, PeerHead};
+
+/// The shared record with the ID of the last loss that the chain has recovered from.
+const RECOVERED: &str = "recovered";
+/// The shared record that exists once another node has followed this store's chain.
+const FOLLOWED: &str = "followed";
+
+const GIVE_UP: &str = "to abandon those blocks, run `bowline chain promote --force`";
+
+/// The latest loss of the store, unless the chain has continued since. `last` is the chain's last block, if that is known.
+pub(crate) async fn open_loss(
+    store: &dyn LineStore,
+    chain: &ChainId,
+    last: Option<&SignedHeader>,
+) -> Result<Option<Uuid>, StoreError> {
+    let status = epochs::status(store).await?;
+    let Some(loss) = status.last_loss() else { return Ok(None) };
+    // Earlier releases continued without a record.
+    if last.is_some_and(|last| last.header.time_ns / 1_000 > loss.at.micros()) {
+        return Ok(None);
+    }
+    let recovered = shared_records::get(&store.engine(), &record_name(chain, RECOVERED)).await?;
+    Ok((recovered != Some(loss.id.to_string())).then_some(loss.id))
+}
+
+/// The follower on this machine as an additional peer, if it may have blocks that the store has lost.
+pub(crate) async fn local_follower(
+    store: &dyn LineStore,
+    chain: &ChainId,
+    config: &Config,
+) -> Result<Option<String>, StoreError> {
+    let Some(follower) = &config.local_follower else { return Ok(None) };
+    if open_loss(store, chain, None).await?.is_none() {
+        return Ok(None);
+    }
+    let mut exists = follower.has_data;
+    // One that keeps its chain in memory has no folder.
+    for peer in Peer::all(std::slice::from_ref(&follower.url)).unwrap_or_default() {
+        exists = exists || peer.head().await.is_ok_and(|head| head.chain_id == *chain);
+    }
+    Ok(exists.then(|| follower.url.clone()))
+}
+
+impl Shared {
+    /// See [`open_loss`].
+    pub(crate) async fn open_loss(&self) -> Result<Option<Uuid>, LedgerError> {
+        let last = self.state().view().header();
+        Ok(open_loss(self.store.as_ref(), &self.chain, last.as_ref()).await.map_err(LineError::from)?)
+    }
+
+    /// Ends the recovery from a loss, or returns what it waits for. No peer in `seen` has a block that the store lacks.
+    pub(crate) async fn finish_recovery(&self, seen: &[PeerHead]) -> Result<Option<String>, LedgerError> {
+        let Some(loss) = self.open_loss().await? else { return Ok(None) };
+        // A store without blocks cannot be promoted, and starts no chain that a peer has.
+        if self.ledger.line.tip().await?.is_some()
+            && let Some(obstacle) = self.recovery_obstacle(seen).await.map_err(LineError::from)?
+        {
+            return Ok(Some(obstacle));
+        }
+        self.note_recovered(loss).await?;
+        Ok(None)
+    }
+
+    pub(crate) async fn note_recovered(&self, loss: Uuid) -> Result<(), LedgerError> {
+        Ok(self.put_record(RECOVERED, loss.to_string()).await.map_err(LineError::from)?)
+    }
+
+    /// Lets a backup show that its chain has copies elsewhere.
+    pub(crate) async fn note_followed(&self) -> Result<(), StoreError> {
+        self.put_record(FOLLOWED, String::new()).await
+    }
+
+    async fn recovery_obstacle(&self, seen: &[PeerHead]) -> Result<Option<String>, StoreError> {
+        let silent: Vec<&str> = seen
+            .iter()
+            .filter(|one| !one.head.as_ref().is_ok_and(|head| !head.is_replaying))
+            .map(|one| one.peer.url())
+            .collect();
+        if !silent.is_empty() {
+            return Ok(Some(format!(
+                "the store has lost data, and {} may have later blocks but did not report its last one; start that node, or {GIVE_UP}",
+                silent.join(", ")
+            )));
+        }
+        let record = shared_records::get(&self.store.engine(), &record_name(&self.chain, FOLLOWED)).await?;
+        let has_followers = record.is_some() || !self.config.followers.is_empty();
+        Ok((seen.is_empty() && has_followers).then(|| {
+            format!(
+                "the store has lost data, and followers may have later blocks; list them in chain.peers and restart, or {GIVE_UP}"
+            )
+        }))
+    }
+
+    async fn put_record(&self, name: &str, value: String) -> Result<(), StoreError> {
+        let engine = self.store.engine();
+        let name = record_name(&self.chain, name);
+        let present = shared_records::get(&engine, &name).await?;
+        if present.as_ref() != Some(&value) {
+            shared_records::swap(&engine, &name, present, value).await?;
+        }
+        Ok(())
+    }
+}
+
+fn record_name(chain: &ChainId, name: &str) -> String {
+    format!("chain/{chain}/{name}")
+}
