@@ -153,8 +153,13 @@ impl Schema {
     /// The schema without the migrations after `version`.
     #[must_use]
     pub fn up_to(&self, version: i64) -> Self {
-        let earlier = self.migrations().filter(|(_, migration)| migration.version <= version);
-        Self { migrations: earlier.copied().collect(), left_out: Arc::clone(&self.left_out) }
+        self.filtered(|number| number <= version)
+    }
+
+    /// The schema with only the wanted migrations.
+    pub(crate) fn filtered(&self, is_wanted: impl Fn(i64) -> bool) -> Self {
+        let wanted = self.migrations().filter(|(_, migration)| is_wanted(migration.version));
+        Self { migrations: wanted.copied().collect(), left_out: Arc::clone(&self.left_out) }
     }
 
     /// The highest number: the schema version that this binary reads and writes.

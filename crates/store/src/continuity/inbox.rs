@@ -11,6 +11,9 @@ use crate::postgres::error::refuse;
 use crate::sqlite::pool::Failure;
 use crate::{Engine, PostgresRestore, StoreError, fold_sqlite_log, reading, writing};
 
+/// The kind of the entry that a migration leaves if a reloaded dump is older than the epochs.
+pub const RELOADED: &str = "reloaded";
+
 /// Adds entries with distinct keys.
 pub async fn merge(engine: &Engine, kind: &'static str, entries: Vec<Entry>) -> Result<(), StoreError> {
     if entries.is_empty() {

@@ -8,6 +8,7 @@ mod entries;
 pub mod epochs;
 mod gate;
 pub mod inbox;
+pub mod late_losses;
 mod ledger;
 pub mod marks;
 mod server;

@@ -31,6 +31,20 @@ pub(super) enum ObjectKind {
     Function,
 }
 
+impl ObjectKind {
+    pub(super) const ALL: [Self; 4] = [Self::Table, Self::Statistics, Self::View, Self::Function];
+
+    /// The statement that moves an object into another schema.
+    pub(super) fn move_statement(self, name: &str, from: &str, to: &str) -> String {
+        match self {
+            Self::Table => format!("ALTER TABLE {from}.{name} SET SCHEMA {to}"),
+            Self::Statistics => format!("ALTER STATISTICS {from}.{name} SET SCHEMA {to}"),
+            Self::View => format!("ALTER VIEW {from}.{name} SET SCHEMA {to}"),
+            Self::Function => format!("ALTER FUNCTION {from}.{name}() SET SCHEMA {to}"),
+        }
+    }
+}
+
 /// The line's objects of that kind that a schema holds.
 pub(super) async fn present(
     connection: &mut PgConnection,

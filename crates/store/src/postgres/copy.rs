@@ -278,17 +278,10 @@ impl PostgresRestore {
     }
 
     async fn move_tables(&mut self, from: &str, to: &str) -> sqlx::Result<()> {
-        for table in present(self.snapshot.client(), &self.schema, from, ObjectKind::Table).await? {
-            self.execute(&format!("ALTER TABLE {from}.{table} SET SCHEMA {to}")).await?;
-        }
-        for name in present(self.snapshot.client(), &self.schema, from, ObjectKind::Statistics).await? {
-            self.execute(&format!("ALTER STATISTICS {from}.{name} SET SCHEMA {to}")).await?;
-        }
-        for view in present(self.snapshot.client(), &self.schema, from, ObjectKind::View).await? {
-            self.execute(&format!("ALTER VIEW {from}.{view} SET SCHEMA {to}")).await?;
-        }
-        for function in present(self.snapshot.client(), &self.schema, from, ObjectKind::Function).await? {
-            self.execute(&format!("ALTER FUNCTION {from}.{function}() SET SCHEMA {to}")).await?;
+        for kind in ObjectKind::ALL {
+            for name in present(self.snapshot.client(), &self.schema, from, kind).await? {
+                self.execute(&kind.move_statement(&name, from, to)).await?;
+            }
         }
         Ok(())
     }

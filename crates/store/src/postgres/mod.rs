@@ -10,6 +10,7 @@ pub(crate) mod error;
 pub(crate) mod growth;
 pub(crate) mod guard;
 pub(crate) mod kept;
+mod leftovers;
 mod libpq;
 pub(crate) mod listen;
 mod passfile;

@@ -111,6 +111,7 @@ async fn migrate_locked(
     if schema.breaks_running_nodes(&known) {
         require_no_nodes(&mut transaction).await?;
     }
+    let lacks_epochs = super::leftovers::set_aside(&mut transaction, schema, &known).await?;
     let mut applied = Vec::new();
     for (subsystem, migration) in pending {
         let step = async {
@@ -129,6 +130,9 @@ async fn migrate_locked(
         };
         step.await.map_err(|e| refuse(&e))?;
         applied.push(AppliedMigration { version: migration.version, name: migration.name, subsystem });
+    }
+    if lacks_epochs {
+        super::leftovers::note_reload(&mut transaction).await?;
     }
     transaction.commit().await.map_err(|e| refuse(&e))?;
     Ok(applied)

@@ -1,0 +1,31 @@
+//! The streams whose loss became known only after their epoch was recorded.
+//!
+//! The first node that starts signs the records, and knows only what it acknowledged itself. Records never change, so what
+//! later nodes know is kept apart from them.
+
+use std::collections::BTreeSet;
+
+use uuid::Uuid;
+
+use crate::{Engine, StoreError, shared_records};
+
+/// Adds streams, as `TENANT/STORE`, that the epoch's records do not count. The caller holds the lock of the epochs.
+pub async fn add(engine: &Engine, epoch: Uuid, mut streams: BTreeSet<String>) -> Result<(), StoreError> {
+    let record = shared_records::get(engine, &name(epoch)).await?;
+    streams.extend(decode(record.as_deref())?);
+    shared_records::swap(engine, &name(epoch), record, serde_json::json!(streams).to_string()).await.map(drop)
+}
+
+/// The number of streams that were added to an epoch.
+pub async fn count(engine: &Engine, epoch: Uuid) -> Result<u64, StoreError> {
+    let record = shared_records::get(engine, &name(epoch)).await?;
+    Ok(decode(record.as_deref())?.len() as u64)
+}
+
+fn name(epoch: Uuid) -> String {
+    format!("late-losses/{epoch}")
+}
+
+fn decode(record: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
+    serde_json::from_str(record.unwrap_or("[]")).map_err(StoreError::damaged)
+}
