@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_part::{KeyFileError, KeyFiles};
-use bowline_types::Secret;
+use bowline_types::{Secret, Timestamp};
 use bowline_ves::SecretKey;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -222,6 +222,24 @@ pub(crate) fn new_sequencer_file(path: &Path, config: &SequencerConfig) -> Resul
     serde_json::to_string(&file).map_err(|error| no_key(path, &error))
 }
 
+/// The key in the contents of a `sequencer.key`.
+pub(crate) fn sequencer_key_in(text: &str, path: &Path) -> Result<SecretKey, DataError> {
+    let file: SequencerFile = serde_json::from_str(text).map_err(|error| no_key(path, &error))?;
+    parse_key(&file.seed, path)
+}
+
+/// Renames a file or folder that another installation has left in the data folder.
+pub(crate) fn set_aside(path: &Path, now: Timestamp) -> Result<(), DataError> {
+    let aside = format!("{}.before-{}", path.display(), now.to_chrono().format("%Y%m%dT%H%M%S%3fZ"));
+    fs::rename(path, &aside).map_err(|cause| DataError::Io { path: path.to_owned(), cause })?;
+    tracing::warn!(
+        component = "node",
+        aside,
+        "A file that does not belong to the restored store was set aside"
+    );
+    Ok(())
+}
+
 /// 32 random bytes for that file.
 pub(crate) fn random_hex(path: &Path) -> Result<String, DataError> {
     let mut random = [0; 32];
@@ -233,7 +251,7 @@ fn no_key(path: &Path, error: &dyn std::fmt::Display) -> DataError {
     DataError::Key { path: path.to_owned(), problem: error.to_string() }
 }
 
-fn parse_key(seed: &str, path: &Path) -> Result<SecretKey, DataError> {
+pub(crate) fn parse_key(seed: &str, path: &Path) -> Result<SecretKey, DataError> {
     SecretKey::parse_hex(seed)
         .map_err(|error| DataError::Key { path: path.to_owned(), problem: error.to_string() })
 }

@@ -31,6 +31,15 @@ pub(crate) struct Clustering {
     pub(crate) hosting: Option<bowline_coordinator::hosting::Hosting>,
 }
 
+impl Clustering {
+    pub(crate) fn is_member(&self) -> bool {
+        #[cfg(feature = "agents")]
+        return self.member.is_some();
+        #[cfg(not(feature = "agents"))]
+        false
+    }
+}
+
 /// Every part of a node with these settings.
 pub(crate) fn of(config: &Config) -> Vec<Box<dyn Part>> {
     parts_over(config, Network::default())

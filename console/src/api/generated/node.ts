@@ -4768,6 +4768,7 @@ export interface components {
       at: string;
       cause: string;
       id: string;
+      is_count_complete?: boolean;
       is_recorded: boolean;
       needs_acceptance: boolean;
       rewound_streams: number;

@@ -111,6 +111,9 @@ pub(crate) fn refused(error: BackupError) -> Failure {
             "check --endpoint, --region, the bucket, and AWS_ACCESS_KEY_ID and its secret",
         ),
         BackupError::Io { .. } => (Exit::Usage, "check the path, its owner, and the free disk space"),
+        BackupError::Ambiguous { .. } => {
+            (Exit::Usage, "specify the backup's ID; `bowline backup list` shows them")
+        }
         BackupError::Missing(_) => (Exit::No, "list the backups with `bowline backup list`"),
         BackupError::Damaged { .. } | BackupError::Faulty(_) => (
             Exit::No,

@@ -19,6 +19,10 @@ pub(crate) fn start_failed(error: Error) -> Failure {
             "choose another data folder with --data, or stop the node that uses this one"
         }
         Error::Data(error) => return data_refused(&error),
+        Error::Identity(_) => {
+            "supply the original settings or key files, or restore a backup that was created with --include-keys; if the keys are \
+             lost, start once with BOWLINE_ACCEPT_NEW_KEYS=true (see Total loss in docs/operations/backups.md)"
+        }
         Error::Config(_) => "`bowline config check` lists every problem",
         Error::Store(StoreError::Unfit(_)) => DAMAGED,
         Error::Store(_) => "see `bowline doctor`, and `bowline migrate`",

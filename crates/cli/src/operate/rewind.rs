@@ -104,7 +104,7 @@ fn print(status: &RewindStatus) -> Result<(), Failure> {
     }
     for loss in &status.losses {
         output::line(&format!(
-            "stream {} ends at {}; acknowledged events up to {} are lost",
+            "stream {} ends at {}; acknowledged events up to at least {} are lost",
             loss.stream, loss.head, loss.lost_through
         ))?;
     }
@@ -130,10 +130,12 @@ fn fields(epoch: &LogEpoch) -> Vec<(&'static str, String)> {
         ("state", state.to_owned()),
     ];
     if is_loss && epoch.is_recorded {
-        let (streams, sources) = match epoch.sources.as_slice() {
-            [] => ("unknown".to_owned(), "nothing".to_owned()),
-            sources => (epoch.rewound_streams.to_string(), sources.join(", ")),
+        let streams = match epoch.rewound_streams {
+            count if epoch.is_count_complete => count.to_string(),
+            0 => "unknown".to_owned(),
+            count => format!("at least {count}"),
         };
+        let sources = if epoch.sources.is_empty() { "nothing".to_owned() } else { epoch.sources.join(", ") };
         fields.extend([("rewound streams", streams), ("carried over from", sources)]);
     }
     fields.extend(epoch.abandoned.iter().map(|(id, at)| ("abandoned epoch", format!("{id} of {at}"))));

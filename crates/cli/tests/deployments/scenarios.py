@@ -11,6 +11,7 @@ import jobs
 import neighbours
 from jobs import require_clean_doctor
 from manifests import compose, documents, image, kubernetes, unit, variables
+from recovery import total_loss
 from sandbox import HOST, ROOT, Container, Site, Spec, run, tool, until
 
 CHART = ROOT / "deploy/production/chart"
@@ -34,6 +35,7 @@ def production_compose(site: Site) -> None:
     first.bowline("rewind accept --yes")
     check_members(members)
     jobs.purchase(members, 2)
+    check_production_recovery(site, members)
 
 
 def production_helm(site: Site) -> None:
@@ -49,6 +51,7 @@ def production_helm(site: Site) -> None:
     members = start(site, specs)
     check_members(members)
     jobs.purchase(members, 2)
+    check_production_recovery(site, members)
 
 
 def chart_validation(site: Site) -> None:
@@ -74,27 +77,25 @@ def chart_validation(site: Site) -> None:
 
 
 def cluster_compose(site: Site) -> None:
-    check_agent_cluster(start(site, compose(site, "deploy/cluster/compose.yaml")))
+    check_agent_cluster(site, start(site, compose(site, "deploy/cluster/compose.yaml")))
 
 
 def cluster_kubernetes(site: Site) -> None:
     manifests = (ROOT / "deploy/cluster/kubernetes.yaml").read_text()
-    check_agent_cluster(start(site, kubernetes(site, manifests, {"caxton-ca": authority(site)})))
+    check_agent_cluster(site, start(site, kubernetes(site, manifests, {"caxton-ca": authority(site)})))
 
 
 def roles_compose(site: Site) -> None:
     make_env(site)
     services = {one.spec.name: one for one in start(site, compose(site, "docker-compose.yml"))}
-    jobs.approval(services["api-gateway"])
-    require_clean_doctor(services["api-gateway"], "processes", "deliveries", "redis")
+    check_roles(site, services["api-gateway"], list(services.values()))
 
 
 def roles_systemd(site: Site) -> None:
     make_env(site)
     names = sorted(file.stem for file in (ROOT / "deploy/systemd").glob("bowline-*.service"))
     units = {one.spec.name: one for one in start(site, [bowline_unit(site, name) for name in names])}
-    jobs.approval(units["bowline-api-gateway"])
-    require_clean_doctor(units["bowline-api-gateway"], "processes", "deliveries", "redis")
+    check_roles(site, units["bowline-api-gateway"], list(units.values()))
 
 
 def hosted_actions(site: Site) -> None:
@@ -121,6 +122,8 @@ def single_container(site: Site) -> None:
     spec.http_probes = ["8080/ready"]
     (node,) = start(site, [spec])
     jobs.approval(node)
+    (node,) = total_loss(site, [node])
+    jobs.approve_order(node, node)
     require_clean_doctor(node, "deliveries")
 
 
@@ -130,13 +133,17 @@ def single_systemd(site: Site) -> None:
     (node,) = start(site, [bowline_unit(site, "bowline")])
     jobs.apply_purchase(node)
     jobs.purchase([node], 1)
+    (node,) = total_loss(site, [node], database="erc8004_backend")
+    jobs.purchase([node], 2)
     require_clean_doctor(node, "deliveries", "chain_blocks")
 
 
 def caxton_systemd(site: Site) -> None:
     (node,) = start(site, [caxton_unit(site)])
     jobs.agents([node])
-    require_clean_doctor(node, options="--data /var/lib/caxton")
+    data = "--data /var/lib/caxton"
+    (node,) = total_loss(site, [node], settings=data, url=data)
+    require_clean_doctor(node, options=data)
 
 
 def forbidden_compilation(site: Site) -> None:
@@ -165,20 +172,22 @@ def accumen_systemd(site: Site) -> None:
     node.bowline(f"chain keys create default {url}")
     node.bowline(f"chain deploy acc://counter.acme /source/crates/chain/contracts/counter.wasm {url}")
     require_clean_doctor(node, "chain_blocks", "chain_bridge", options=url)
+    (node,) = total_loss(site, [node], url=url)
+    require_clean_doctor(node, "chain_blocks", "chain_bridge", options=url)
 
 
 def sidecar_compose(site: Site) -> None:
     make_env(site, "NODE_HOST=casper-node")
     neighbours.serve(14101, 18101)
     services = {one.spec.name: one for one in start(site, compose(site, "docker-compose.yml", "docker-compose.sidecar.yml"))}
-    check_sidecar(services["casper-sidecar"], services["backend"])
+    check_sidecar(site, services["casper-sidecar"], services["backend"])
 
 
 def sidecar_kubernetes(site: Site) -> None:
     secret = {name: value.replace("localhost", HOST) for name, value in make_env(site).items()}
     neighbours.serve(14101, 18101)
     manifests = [(ROOT / f"infrastructure/k8s/{name}.yaml").read_text() for name in ("sidecar", "backend")]
-    check_sidecar(*start(site, [spec for text in manifests for spec in kubernetes(site, text, {"bowline": secret})]))
+    check_sidecar(site, *start(site, [spec for text in manifests for spec in kubernetes(site, text, {"bowline": secret})]))
 
 
 def check_production(members: Sequence[Container]) -> None:
@@ -189,6 +198,21 @@ def check_production(members: Sequence[Container]) -> None:
     check_members(members)
     for member in members:
         check_metrics(member)
+
+
+def check_production_recovery(site: Site, members: Sequence[Container]) -> None:
+    members = total_loss(site, members, database="bowline", is_cluster=True, settings=SETTINGS)
+    check_members(members)
+    jobs.purchase(members, 3)
+
+
+def check_roles(site: Site, gateway: Container, processes: Sequence[Container]) -> None:
+    jobs.approval(gateway)
+    require_clean_doctor(gateway, "processes", "deliveries", "redis")
+    others = [process for process in processes if process is not gateway]
+    gateway = total_loss(site, [gateway, *others], database="erc8004_backend")[0]
+    jobs.approve_order(gateway, gateway)
+    require_clean_doctor(gateway, "processes", "deliveries", "redis")
 
 
 def check_metrics(member: Container) -> None:
@@ -207,15 +231,19 @@ def check_members(members: Sequence[Container]) -> None:
         require_clean_doctor(member, "backups", "chain_blocks", "cluster_members")
 
 
-def check_agent_cluster(members: Sequence[Container]) -> None:
+def check_agent_cluster(site: Site, members: Sequence[Container]) -> None:
     jobs.agents(members)
+    members = total_loss(site, members, is_cluster=True)
+    invoked = members[-1].execute("caxton", "agent", "invoke", "counter", *jobs.ORGANIZATION.split())
+    assert json.loads(invoked)["total"] == len(members) + 1
     for member in members:
         require_clean_doctor(member, "cluster_members")
 
 
-def check_sidecar(sidecar: Container, backend: Container) -> None:
+def check_sidecar(site: Site, sidecar: Container, backend: Container) -> None:
     until("the last block", lambda: backend.execute("curl", "--fail", "http://casper-sidecar:18888/block/73"))
     jobs.approval(backend)
+    (sidecar,) = total_loss(site, [sidecar])
     require_clean_doctor(sidecar, "casper")
     require_clean_doctor(backend, "processes", "deliveries")
 

@@ -37,7 +37,7 @@ pub(crate) fn edit_manifest(site: &TestSite, created: &Value, edit: impl FnOnce(
 }
 
 /// Replaces the folder `backup` with that of a release, and returns the store's folder in `fixtures/`.
-fn unpack_backup(site: &TestSite, release: &Path) -> PathBuf {
+pub(crate) fn unpack_backup(site: &TestSite, release: &Path) -> PathBuf {
     let folder = release.join(if site.database_url().is_some() { "postgres" } else { "sqlite" });
     if site.path("backup").exists() {
         fs::remove_dir_all(site.path("backup")).unwrap();

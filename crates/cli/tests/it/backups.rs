@@ -95,7 +95,7 @@ pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: A
     assert_eq!(restored["revocations"]["carried_over"], site.database_url().is_some(), "{restored}");
     let verified = fresh.verifies_store().await.json(0);
     assert_eq!((&verified["events"], &verified["findings"]), (&json!(head), &json!([])));
-    let node = site.node("fresh").start().await;
+    let node = site.node("fresh").env("BOWLINE_ACCEPT_NEW_KEYS", "true").start().await;
     let api = node.api();
     let stored = author.read(&api, 1_000).await;
     assert_dense(&stored);

@@ -186,7 +186,9 @@ pub(crate) async fn a_backup_restores_to_a_cluster_of_another_size(site: Arc<Tes
         cluster.caxton(4, &format!("{restore} --node node-3")).await.must(2).stderr.contains("no line of")
     );
     cluster.caxton(4, &format!("{restore} --node node-2")).await.must(0);
-    cluster.start(4, "--bootstrap").await;
+    // The backup has no keys.
+    let founder = cluster.spec(4, "--bootstrap").env("BOWLINE_ACCEPT_NEW_KEYS", "true");
+    cluster.nodes.insert(4, founder.start().await);
     cluster.join(5, 4).await;
     cluster.until_healthy().await;
     assert_ne!(cluster.status(5).await["cluster_id"], previous_id);

@@ -209,6 +209,7 @@ mod rotation;
 mod shared_database;
 mod story_control;
 mod surroundings;
+mod total_loss;
 mod whole_product;
 mod witness_peers;
 mod witness_restores;

@@ -30,7 +30,13 @@ mod one_engine {
     }
 
     mod postgres {
-        tests! { Postgres: rewinds { numbers_that_another_node_reused_are_found, a_replay_is_remembered, } }
+        tests! { Postgres:
+            rewinds {
+                numbers_that_another_node_reused_are_found,
+                a_replay_is_remembered,
+                nodes_that_start_later_add_to_the_loss,
+            }
+        }
     }
 }
 
@@ -294,4 +300,31 @@ async fn a_replay_is_remembered(site: Arc<TestSite>) {
     let second = site.node("second").start().await;
     let [record] = records(&site, &second, &author).await.try_into().unwrap();
     assert_eq!(survivor(&record, &author), json!([1, 3]));
+}
+
+async fn nodes_that_start_later_add_to_the_loss(site: Arc<TestSite>) {
+    let first = site.node("data").start().await;
+    let author = Author::known_to(&first.api()).await;
+    let streams = [author.elsewhere(), author.elsewhere(), author.elsewhere()];
+    for stream in &streams {
+        stream.grow(&first.api(), 1).await;
+    }
+    streams[0].grow(&first.api(), 1).await;
+    stop(first).await;
+    for (name, written) in [("second", &streams[..2]), ("third", &streams[1..])] {
+        let node = site.node(name).start().await;
+        for stream in written {
+            stream.grow(&node.api(), 1).await;
+        }
+        stop(node).await;
+    }
+    rewind_to_first_event(&site).await;
+
+    for (name, known) in [("data", 1), ("second", 2), ("third", 3), ("second", 3)] {
+        let node = site.node(name).start().await;
+        let status = admin(&site, &node).types("rewind status").await;
+        assert!(status.must(0).stdout.contains(&format!("at least {known}\n")), "{name}: {status:?}");
+        assert_eq!(status.stdout.matches("rewound streams").count(), 1, "{status:?}");
+        stop(node).await;
+    }
 }

@@ -9,7 +9,7 @@ use axum::extract::State;
 use bowline_http::{Action, ApiError, JsonBody, Principal};
 use bowline_store::LineStore;
 use bowline_store::continuity::epochs::{self, Stage, Status};
-use bowline_store::continuity::{Epoch, Mark, inbox, marks};
+use bowline_store::continuity::{Epoch, Mark, inbox, late_losses, marks};
 use bowline_types::{TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -59,6 +59,9 @@ pub struct LogEpoch {
     pub sources: Vec<String>,
     /// Once it is recorded, the number of streams that are known to have lost events.
     pub rewound_streams: u64,
+    /// Whether `rewound_streams` is the whole loss. Otherwise it is a lower bound, which grows as further nodes start.
+    #[serde(default)]
+    pub is_count_complete: bool,
     /// Whether it began with a loss that nobody has accepted.
     pub needs_acceptance: bool,
     /// Who accepted the loss.
@@ -87,6 +90,7 @@ impl From<Status> for RewindStatus {
             is_recorded: epoch.stage == Stage::Recorded,
             sources: epoch.sources,
             rewound_streams: epoch.rewound_streams,
+            is_count_complete: epoch.is_accounted_for,
             accepted_by: epoch.accepted_by,
             abandoned: epoch.abandoned,
         });
@@ -145,6 +149,13 @@ async fn describe(api: &Api, store: &dyn LineStore) -> Result<Json<RewindStatus>
     let (own, mut status) = (api.line.store.engine(), RewindStatus::from(epochs::status(store).await?));
     status.is_halted |= own.continuity().is_closed();
     status.problem = own.continuity().problem();
+    for epoch in
+        status.epochs.iter_mut().filter(|epoch| epoch.needs_acceptance || epoch.accepted_by.is_some())
+    {
+        let late = late_losses::count(&store.engine(), epoch.id).await?;
+        epoch.rewound_streams += late;
+        epoch.is_count_complete &= late == 0;
+    }
     if status.is_halted {
         let lost = inbox::page(&store.engine(), marks::KIND, &mut String::new()).await?.unwrap_or_default();
         for entry in lost.iter().take(LOSSES_MAX) {

@@ -1,39 +1,73 @@
 //! Finds out during a restore what will stop the checkpoint log at the next start.
 //!
-//! This is advice, so nothing that it fails to read can fail the restore.
-
-use std::path::Path;
+//! This is advice, so a source that cannot be read does not fail the restore. It is reported as an obstacle instead.
 
 use bowline_checkpoints::RestoredLogs;
 use bowline_runtime::parse_secrets_key;
 use bowline_store::continuity::Ledger;
+use bowline_store::{Snapshot, StoreError};
 
 use super::Restored;
 use crate::config::Config;
-use crate::continuity::{FOLDER, LEDGER_FILE};
 use crate::data::{SECRETS_FILE, configured_secrets_key, read};
 use crate::node::rotated_secrets_keys;
+
+/// What a restore has learned about checkpoint logs.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LogForecast {
+    logs: RestoredLogs,
+    /// One obstacle for each source that could not be read.
+    unreadable: Vec<String>,
+}
+
+impl LogForecast {
+    /// Reads the backup's store.
+    pub(super) async fn read(snapshot: &mut dyn Snapshot) -> Self {
+        let mut forecast = Self::default();
+        match RestoredLogs::read(snapshot).await {
+            Ok(logs) => forecast.logs = logs,
+            Err(error) => forecast.add_unreadable("the backup's log", &error),
+        }
+        forecast
+    }
+
+    /// Adds what the replaced store or the data folder will carry over.
+    pub(super) async fn add_source(&mut self, source: &str, ledger: Result<&Ledger, &StoreError>) {
+        match ledger {
+            Ok(ledger) => {
+                if let Err(error) = self.logs.add_source(ledger).await {
+                    self.add_unreadable(source, &error);
+                }
+            }
+            Err(error) => self.add_unreadable(source, error),
+        }
+    }
+
+    fn add_unreadable(&mut self, source: &str, error: &StoreError) {
+        self.unreadable.push(unreadable(source, error));
+    }
+}
 
 impl Restored {
     /// Why the checkpoint log will not continue by itself under these settings. Each text names the command that helps.
     pub fn checkpoint_log_obstacles(&self, config: &Config) -> Vec<String> {
+        let mut obstacles = self.log_forecast.unreadable.clone();
         let configured = match configured_secrets_key(config) {
             Some(secret) => Some(secret.reveal().to_owned()),
-            None => read(&config.data.join(SECRETS_FILE)).ok().flatten(),
+            None => read(&config.data.join(SECRETS_FILE)).unwrap_or_else(|error| {
+                obstacles.push(unreadable("the secrets key", &error));
+                None
+            }),
         };
         let mut keys = rotated_secrets_keys(&config.data);
         keys.extend(configured.and_then(|text| parse_secrets_key(&text).ok()));
-        self.checkpoint_logs.obstacles(&config.checkpoints, &keys)
+        obstacles.extend(self.log_forecast.logs.obstacles(&config.checkpoints, &keys));
+        obstacles
     }
 }
 
-/// Adds the entries of the replaced store, if there was one, and those of the data folder.
-pub(super) async fn add_sources(logs: &mut RestoredLogs, replaced: Option<&Ledger>, data: &Path) {
-    let file = data.join(FOLDER).join(LEDGER_FILE);
-    let own = if file.exists() { Ledger::open(&file).ok() } else { None };
-    for ledger in replaced.into_iter().chain(&own) {
-        if let Err(error) = logs.add_source(ledger).await {
-            tracing::debug!(component = "backup", %error, "Cannot read what is known of the checkpoint log");
-        }
-    }
+fn unreadable(source: &str, error: &dyn std::fmt::Display) -> String {
+    format!(
+        "the checkpoint log may stop, because {source} cannot be read ({error}); start the node and run `bowline checkpoints status`"
+    )
 }

@@ -35,6 +35,16 @@ pub enum BackupError {
     /// There is none of that id, or none at all.
     #[error("there is no backup{}", .0.as_ref().map(|id| format!(" {id}")).unwrap_or_default())]
     Missing(Option<String>),
+    /// No backup was named, and the destination has those of several installations.
+    #[error(
+        "the newest backup, {newest}, is of an installation that began after backup {earlier} was created"
+    )]
+    Ambiguous {
+        /// The backup that would have been restored.
+        newest: String,
+        /// The last backup from before that installation.
+        earlier: String,
+    },
     /// A manifest that this binary can't read.
     #[error("the manifest of backup {id}: {problem}")]
     Manifest {

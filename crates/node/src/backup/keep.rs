@@ -36,6 +36,21 @@ pub async fn newest(destination: &Destination) -> Result<Option<Manifest>, Backu
     Ok(None)
 }
 
+/// The newest backup that was begun before `time`.
+pub(super) async fn newest_before(
+    destination: &Destination,
+    time: Timestamp,
+) -> Result<Option<BackupId>, BackupError> {
+    for id in destination.ids().await?.into_iter().rev() {
+        if id.begun_at().is_some_and(|begun_at| begun_at < time)
+            && destination.get(&id, MANIFEST_FILE).await?.is_some()
+        {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
 /// What `shown` makes of the newest backups, `count` at most, the newest first. One manifest is in memory at a time.
 pub(super) async fn newest_as<T>(
     destination: &Destination,

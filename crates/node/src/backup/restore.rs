@@ -12,7 +12,6 @@ use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use bowline_checkpoints::RestoredLogs;
 use bowline_store::continuity::inbox;
 use bowline_store::{
     KeyEnds, PostgresInspector, PostgresRestore, RestoreObstacle, RestoreTarget, Snapshot, SqliteInspector,
@@ -20,17 +19,17 @@ use bowline_store::{
 };
 use bowline_types::{Secret, Timestamp};
 
-use super::checkpoint_log::add_sources;
+use super::checkpoint_log::LogForecast;
 use super::destination::sync_folder;
 use super::files::unpack_parts;
+use super::keys::{PlacedKeys, place_keys, read_keys};
 use super::staged::{PlacedPart, Staged, restoring, settle};
+use super::surroundings::Surroundings;
 use super::tolerance::Tolerance;
-use super::transfer::read_file;
 use super::verify::{Meter, compare_streams, judge, load, open_migrated, unpack};
-use super::{BackupError, BackupId, Destination, FileRole, Manifest, Progress, keep};
+use super::{BackupError, BackupId, Destination, Manifest, Progress, keep};
 use crate::audit::{AuditReport, AuditScope, Findings};
 use crate::config::application_names;
-use crate::continuity::read_replaced_store;
 use crate::data::DataFolder;
 use crate::parts::schema;
 
@@ -125,7 +124,7 @@ pub struct Restored {
     pub differing_keys: Vec<String>,
     /// Parts whose files were put into it.
     pub parts: Vec<PlacedPart>,
-    pub(super) checkpoint_logs: RestoredLogs,
+    pub(super) log_forecast: LogForecast,
 }
 
 /// Brings a backup back.
@@ -224,23 +223,20 @@ impl RestoreJob<'_> {
         }
         let mut snapshot = open_migrated(if needs_copy { &copy.0 } else { &new.0 }).await?;
         let (audit, missing) = Box::pin(self.audit(&mut snapshot, options, in_files)).await?;
-        let mut checkpoint_logs = RestoredLogs::read(&mut snapshot).await.unwrap_or_default();
+        let mut surroundings = Box::pin(Surroundings::read(&mut snapshot, &options.data)).await?;
         drop((snapshot, copy));
         // The audit's reader leaves the files beside the database that SQLite reads through.
         sqlite_companions(&new.0).iter().try_for_each(|path| remove_file(path))?;
         self.done(RestoreStep::Audited)?;
-        let (keys, differing_keys) =
-            place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
+        let keys = Box::pin(self.place_keys(options, &surroundings, &mut staged, meter)).await?;
         self.done(RestoreStep::KeysPlaced)?;
         let key_ends = match live.exists() {
             true => carry_sqlite_key_ends(&live, &new.0, options.now)?,
             false => KeyEnds::NoStore,
         };
         let replaced = if live.exists() { Some(SqliteInspector::open(&live, schema()).await) } else { None };
-        let (entries, carry_over_problem) =
-            Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
-        add_sources(&mut checkpoint_logs, live.exists().then_some(&entries), &options.data).await;
-        inbox::fill_sqlite(new.0.clone(), &entries).await?;
+        let replaced = surroundings.read_replaced(replaced, self.manifest.created_at).await?;
+        inbox::fill_sqlite(new.0.clone(), &replaced.entries).await?;
         let swapped = self.swap(&live, &new.0).await;
         if !new.0.exists() {
             staged.iter_mut().for_each(Staged::keep);
@@ -255,11 +251,11 @@ impl RestoreJob<'_> {
             missing,
             aside,
             key_ends,
-            carry_over_problem,
-            keys,
-            differing_keys,
+            carry_over_problem: replaced.problem,
+            keys: keys.placed,
+            differing_keys: keys.differing,
             parts,
-            checkpoint_logs,
+            log_forecast: surroundings.log_forecast,
         })
     }
 
@@ -304,7 +300,43 @@ impl RestoreJob<'_> {
         let files = Staged::path(&options.data, &self.manifest.engine, &self.label);
         let (report, missing) = judge(snapshot, &files, AuditScope::default()).await?;
         self.tolerance.accept([report.findings.clone(), in_files])?;
+        if options.id.is_none() {
+            self.refuse_reinstallation(snapshot).await?;
+        }
         Ok((report, missing))
+    }
+
+    /// After a total loss, the newest backup may be one that the empty installation has made of itself.
+    async fn refuse_reinstallation(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), BackupError> {
+        let began_at = snapshot.sequencer_keys().await?.iter().map(|key| key.created_at).min();
+        let Some(began_at) = began_at.filter(|began_at| *began_at <= self.manifest.created_at) else {
+            return Ok(());
+        };
+        match keep::newest_before(self.destination, began_at).await? {
+            Some(earlier) if earlier != self.manifest.id => Err(BackupError::Ambiguous {
+                newest: self.manifest.id.to_string(),
+                earlier: earlier.to_string(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the keys that the folder lacks, and stages those that replace the keys of a later installation.
+    async fn place_keys(
+        &mut self,
+        options: &RestoreOptions,
+        surroundings: &Surroundings,
+        staged: &mut Option<Staged>,
+        meter: &mut Meter<'_>,
+    ) -> Result<PlacedKeys, BackupError> {
+        let keys = read_keys(self.destination, &self.manifest, meter, &mut self.tolerance).await?;
+        if keys.is_empty() || !options.replace || !surroundings.is_folder_of_later_installation {
+            return place_keys(&keys, &options.data, None);
+        }
+        if staged.is_none() {
+            *staged = Some(Staged::new(&options.data, &self.manifest.engine, &self.label)?);
+        }
+        place_keys(&keys, &options.data, staged.as_ref().map(Staged::folder))
     }
 
     /// Puts `new` in the place of `live`, which keeps its data under another name.
@@ -340,8 +372,9 @@ impl RestoreJob<'_> {
         options: &RestoreOptions,
         meter: &mut Meter<'_>,
     ) -> Result<Restored, BackupError> {
-        let has_files = !self.manifest.parts_within().is_empty();
-        // Without files of parts, only keys are added to the folder, so another process may have it.
+        let has_files =
+            !self.manifest.parts_within().is_empty() || (options.replace && self.manifest.has_keys());
+        // Otherwise, keys are only added to the folder, so another process may have it.
         let folder = has_files.then(|| DataFolder::open(&options.data)).transpose()?;
         if let Some(folder) = &folder {
             let url = Secret::new(target.url.clone());
@@ -354,13 +387,12 @@ impl RestoreJob<'_> {
         let (mut staged, in_files) = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
         let (audit, missing) = Box::pin(self.audit(restore.snapshot(), options, in_files)).await?;
-        let mut checkpoint_logs = RestoredLogs::read(restore.snapshot()).await.unwrap_or_default();
+        let mut surroundings = Box::pin(Surroundings::read(restore.snapshot(), &options.data)).await?;
         if !options.migrate {
             restore.undo_migrations().await?;
         }
         self.done(RestoreStep::Audited)?;
-        let (keys, differing_keys) =
-            place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
+        let keys = Box::pin(self.place_keys(options, &surroundings, &mut staged, meter)).await?;
         self.done(RestoreStep::KeysPlaced)?;
         refuse(restore.obstacle(options.replace).await?)?;
         let key_ends = restore.carry_key_ends().await?;
@@ -369,11 +401,8 @@ impl RestoreJob<'_> {
         } else {
             Some(PostgresInspector::connect(&target.url, schema()).await)
         };
-        let (entries, carry_over_problem) =
-            Box::pin(read_replaced_store(replaced, self.manifest.created_at)).await?;
-        add_sources(&mut checkpoint_logs, (key_ends != KeyEnds::NoStore).then_some(&entries), &options.data)
-            .await;
-        inbox::fill_postgres(&mut restore, &entries).await?;
+        let replaced = surroundings.read_replaced(replaced, self.manifest.created_at).await?;
+        inbox::fill_postgres(&mut restore, &replaced.entries).await?;
         // The database tells whether the restore took place, even if its answer is lost.
         staged.iter_mut().for_each(Staged::keep);
         let aside = restore.publish().await?;
@@ -386,59 +415,25 @@ impl RestoreJob<'_> {
             missing,
             aside: aside.map(|name| format!("schema {name}")),
             key_ends,
-            carry_over_problem,
-            keys,
-            differing_keys,
+            carry_over_problem: replaced.problem,
+            keys: keys.placed,
+            differing_keys: keys.differing,
             parts,
-            checkpoint_logs,
+            log_forecast: surroundings.log_forecast,
         })
     }
 }
 
 fn placed(staged: Option<Staged>) -> Result<Vec<PlacedPart>, BackupError> {
     match staged {
-        Some(staged) => Ok(staged.place()?),
+        Some(staged) => {
+            let mut parts = staged.place()?;
+            let keys: Vec<_> = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]).collect();
+            parts.retain(|placed| !keys.contains(&placed.part.as_str()));
+            Ok(parts)
+        }
         None => Ok(Vec::new()),
     }
-}
-
-/// Puts keys into the data folder that it lacks; what is there stays.
-async fn place_keys(
-    destination: &Destination,
-    manifest: &Manifest,
-    data: &Path,
-    meter: &mut Meter<'_>,
-    tolerance: &mut Tolerance,
-) -> Result<(Vec<String>, Vec<String>), BackupError> {
-    // All are read first: a key left behind by a rejected backup would take precedence in the next restore.
-    let mut intact = Vec::new();
-    for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
-        let mut names = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]);
-        let Some(name) = names.find(|name| file.is_key(name)) else {
-            continue;
-        };
-        let mut text = Vec::new();
-        let read = read_file(destination, &manifest.id, file, meter, async |bytes| {
-            text.extend_from_slice(bytes);
-            Ok(())
-        })
-        .await;
-        if tolerance.is_intact(read)? {
-            intact.push((name, text));
-        }
-    }
-    let (mut placed, mut differing) = (Vec::new(), Vec::new());
-    for (name, text) in intact {
-        let path = data.join(name);
-        if DataFolder::place_key(data, name, &text)? {
-            placed.push(name.to_owned());
-        } else if std::fs::read(&path).map_err(BackupError::io(&path))?.trim_ascii_end()
-            != text.trim_ascii_end()
-        {
-            differing.push(name.to_owned());
-        }
-    }
-    Ok((placed, differing))
 }
 
 /// A file that goes unless it got its place. A killed restore leaves it, and the next one removes it.

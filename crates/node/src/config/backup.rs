@@ -31,6 +31,8 @@ pub struct BackupConfig {
     pub recipients: Vec<String>,
     /// An age identity file, which is required only to verify or restore an encrypted backup.
     pub identity_file: Option<PathBuf>,
+    /// Start on a restored store without the keys that it was used with. Set it for one start, and only if those keys are lost.
+    pub accept_new_keys: bool,
 }
 
 impl Default for BackupConfig {
@@ -46,6 +48,7 @@ impl Default for BackupConfig {
             idle_timeout_secs: IDLE_TIMEOUT_SECS,
             recipients: Vec::new(),
             identity_file: None,
+            accept_new_keys: false,
         }
     }
 }

@@ -149,6 +149,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("BOWLINE_BACKUP_DESTINATION", "backup.destination"),
     name("BOWLINE_BACKUP_RECIPIENTS", "backup.recipients"),
     name("BOWLINE_BACKUP_IDENTITY_FILE", "backup.identity_file"),
+    name("BOWLINE_ACCEPT_NEW_KEYS", "backup.accept_new_keys"),
 ];
 
 /// The variables that this binary reads, each with the setting that it sets. A chain's settings have names of their own, with

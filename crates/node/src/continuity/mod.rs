@@ -3,6 +3,7 @@
 //! A running node only detects and halts (`watch`). Recording and carry-over happen at startup (`startup`, `record`), so a node
 //! restarts to leave a halt, which also discards everything that it cached from the lost history.
 
+mod arrival;
 mod keys;
 mod record;
 mod replaced;
@@ -20,7 +21,9 @@ use bowline_store::{ChangeKind, Engine, LineStore, StoreError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(crate) use self::replaced::read_replaced_store;
+pub(crate) use self::arrival::{Arrival, is_later_installation};
+pub(crate) use self::replaced::{Replaced, read_replaced_store};
+pub(crate) use self::startup::Starting;
 pub(crate) use self::watch::ContinuityWatch;
 
 /// The folder in the data folder that restores never replace.

@@ -9,7 +9,7 @@ use bowline_store::continuity::{CarriedTable, Entry, Epoch, Ledger, epochs, mark
 use bowline_store::{Diagnostics, StoreError};
 use bowline_types::Timestamp;
 
-use super::{REPLACED_STORE, RESTORED, SOURCE, WITH_CALLS, tables};
+use super::{REPLACED_STORE, RESTORED, SOURCE, WITH_CALLS, is_later_installation, tables};
 
 /// The calls themselves, followed by the evidence of earlier losses.
 #[cfg(feature = "triggers")]
@@ -20,23 +20,40 @@ const CALLS: &[CarriedTable] = &[];
 /// A day, which covers the duration of a backup and any difference between clocks.
 const CLOCK_MARGIN_MICROS: i64 = 86_400_000_000;
 
-/// Returns the entries for the restored store's inbox, and why the replaced store could not be read completely.
+/// What a restore has taken from the store that it replaces.
+pub(crate) struct Replaced {
+    /// The entries for the restored store's inbox.
+    pub(crate) entries: Ledger,
+    /// Whether there was a store, and not merely that of a later installation.
+    pub(crate) is_source: bool,
+    /// Why the store could not be read completely.
+    pub(crate) problem: Option<String>,
+}
+
+/// Reads the store, if there is one. `first_epoch` is that of the backup.
 pub(crate) async fn read_replaced_store(
     replaced: Option<Result<Arc<dyn Diagnostics>, StoreError>>,
     backup_at: Timestamp,
-) -> Result<(Ledger, Option<String>), StoreError> {
-    let ledger = Ledger::temporary()?;
-    ledger.merge(RESTORED, vec![Entry::new(RESTORED, 1, ())]).await?;
-    let copied = match replaced {
-        Some(Ok(store)) => copy(store.as_ref(), &ledger).await,
+    first_epoch: Option<&Epoch>,
+) -> Result<Replaced, StoreError> {
+    let mut entries = Ledger::temporary()?;
+    let mut is_source = replaced.is_some();
+    let mut copied = match replaced {
+        Some(Ok(store)) => copy(store.as_ref(), &entries).await,
         Some(Err(error)) => Err(error),
         None => Ok(()),
     };
+    if is_later_installation(&entries, first_epoch).await? {
+        entries = Ledger::temporary()?;
+        is_source = false;
+        copied = Ok(());
+    }
+    entries.merge(RESTORED, vec![Entry::new(RESTORED, 1, ())]).await?;
     // The backup has the calls that last changed before it began.
     if let Some(calls) = CALLS.first() {
-        ledger.remove_older(calls.kind, backup_at.micros() - CLOCK_MARGIN_MICROS).await?;
+        entries.remove_older(calls.kind, backup_at.micros() - CLOCK_MARGIN_MICROS).await?;
     }
-    Ok((ledger, copied.err().map(|error| error.to_string())))
+    Ok(Replaced { entries, is_source, problem: copied.err().map(|error| error.to_string()) })
 }
 
 async fn copy(store: &dyn Diagnostics, ledger: &Ledger) -> Result<(), StoreError> {

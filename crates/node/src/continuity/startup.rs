@@ -1,8 +1,9 @@
 //! Compares the ledger with the database at startup, and begins an epoch if something is missing.
 //!
-//! The first step comes before the node chooses its keys, and the second after its parts are built. Each is idempotent and holds
+//! The first step comes before the node loads its keys, and the second after its parts are built. Each is idempotent and holds
 //! the database's lock, so nodes can start together, and any of them completes what a crashed one began.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,11 +14,14 @@ use bowline_line::Handle;
 use bowline_part::CarryOver;
 use bowline_runtime::{Clock, Shutdown};
 use bowline_store::continuity::epochs::{self, Cause, Stage, Status};
-use bowline_store::continuity::{self, Entry, Epoch, FENCE, Gate, Ledger, Mark, Server, inbox, marks};
+use bowline_store::continuity::{
+    self, Entry, Epoch, FENCE, Gate, Ledger, Mark, Server, inbox, late_losses, marks,
+};
 use bowline_store::{LineStore, StoreError};
+use uuid::Uuid;
 
 use super::keys::KeyCarrier;
-use super::{Continuity, ContinuityWatch, MEMORY, Memory, RESTORED, apply_inbox, record, recover};
+use super::{Arrival, Continuity, ContinuityWatch, MEMORY, Memory, RESTORED, apply_inbox, record, recover};
 use crate::{DataError, Error};
 
 const LOADING_POLL: Duration = Duration::from_secs(1);
@@ -33,21 +37,41 @@ pub(crate) struct Starting {
 }
 
 impl Continuity {
-    /// The first step. It also carries keys over.
+    /// Opens the ledger, and changes nothing. Also says whether the node's keys need a check before the first step.
     pub(crate) async fn open(
         data: &Path,
         store: Arc<dyn LineStore>,
         clock: Arc<dyn Clock>,
-    ) -> Result<Starting, Error> {
+    ) -> Result<(Self, Option<Arrival>), Error> {
         let (ledger, memory) = open_ledger(&data.join(super::FOLDER)).await?;
-        let (engine, continuity) = (store.engine(), Self { store, clock, ledger, memory });
-        let (mut status, server) = continuity.wait_until_loaded().await?;
-        let has_work = !server.is_standby && !continuity.is_unchanged(&status, &server).await?;
-        if has_work {
-            let _lock = continuity::lock(&engine).await?;
-            status = Box::pin(continuity.reconcile(&server)).await?;
+        let continuity = Self { store, clock, ledger, memory };
+        let (status, server) = continuity.wait_until_loaded().await?;
+        let arrival = continuity.arrival(&status, &server).await?;
+        Ok((continuity, arrival))
+    }
+
+    /// The first step. It also carries keys over.
+    pub(crate) async fn start(mut self, data: &Path, arrival: Option<Arrival>) -> Result<Starting, Error> {
+        if arrival.is_some_and(|arrival| arrival.is_restored && arrival.is_later_installation) {
+            self = self.forget_installation(data).await?;
         }
-        Ok(Starting { continuity, status, is_standby: server.is_standby, has_work })
+        let (mut status, server) = self.wait_until_loaded().await?;
+        let has_work = !server.is_standby && !self.is_unchanged(&status, &server).await?;
+        if has_work {
+            let _lock = continuity::lock(&self.store.engine()).await?;
+            status = Box::pin(self.reconcile(&server)).await?;
+        }
+        Ok(Starting { continuity: self, status, is_standby: server.is_standby, has_work })
+    }
+
+    /// Sets the folder aside. It has the checkpoint log of another installation, which would replace the restored one.
+    async fn forget_installation(self, data: &Path) -> Result<Self, DataError> {
+        let Self { store, clock, ledger, .. } = self;
+        drop(ledger);
+        let folder = data.join(super::FOLDER);
+        crate::data::set_aside(&folder, clock.now())?;
+        let (ledger, memory) = open_ledger(&folder).await?;
+        Ok(Self { store, clock, ledger, memory })
     }
 
     async fn wait_until_loaded(&self) -> Result<(Status, Server), StoreError> {
@@ -82,7 +106,9 @@ impl Continuity {
         let (engine, status) = (self.store.engine(), epochs::status(self.store.as_ref()).await?);
         let latest = status.epochs.last();
         let is_restored = inbox::page(&engine, RESTORED, &mut String::new()).await?.is_some();
-        let is_reloaded = latest.is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
+        let is_noted_reload = inbox::page(&engine, inbox::RELOADED, &mut String::new()).await?.is_some();
+        let is_reloaded =
+            is_noted_reload || latest.is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
         let is_open = latest.is_some_and(|epoch| epoch.cause.is_loss() && epoch.stage != Stage::Recorded);
         let is_settled = !(is_restored || is_reloaded || is_open);
         let is_late = is_settled && self.has_missed_loss(&status).await?;
@@ -110,29 +136,45 @@ impl Continuity {
         if is_restored {
             inbox::clear(&engine, RESTORED).await?;
         }
+        if is_noted_reload {
+            inbox::clear(&engine, inbox::RELOADED).await?;
+        }
         apply_inbox(&engine, &KeyCarrier(Arc::clone(&self.store))).await?;
         epochs::status(self.store.as_ref()).await
     }
 
-    /// Returns whether there are any. A node that was down while a loss was recorded omits those that a record supersedes.
+    /// Returns whether there are any. A node that was down while a loss was recorded omits those that a record supersedes, and
+    /// adds their streams to that loss.
     async fn publish_lost_marks(&self, is_late: bool) -> Result<bool, StoreError> {
-        let (store, mut after, mut has_any) = (self.store.as_ref(), String::new(), false);
+        let store = self.store.as_ref();
+        let mut after = String::new();
+        let mut has_any = false;
+        let mut uncounted: BTreeMap<Uuid, BTreeSet<String>> = BTreeMap::new();
         while let Some(mut lost) = self.lost_marks(store, &mut after).await? {
             let mut tenants: Vec<_> =
                 lost.iter().filter(|_| is_late).map(|mark| mark.stream.tenant_id).collect();
             tenants.dedup();
             for tenant_id in tenants {
                 let omit_superseded = |record: &restores::RestoreRecord| {
-                    lost.retain(|mark| {
-                        mark.stream.tenant_id != tenant_id
-                            || !record.supersedes(mark.stream.store_id, mark.number, mark.at)
-                    });
+                    let is_superseded = |mark: &mut Mark| {
+                        mark.stream.tenant_id == tenant_id
+                            && record.supersedes(mark.stream.store_id, mark.number, mark.at)
+                    };
+                    for Mark { stream, .. } in lost.extract_if(.., is_superseded) {
+                        if record.survivor(stream.store_id).is_some_and(|known| known.lost_through.is_none())
+                        {
+                            uncounted.entry(record.epoch).or_default().insert(stream.to_string());
+                        }
+                    }
                     false
                 };
                 restores::find(store, tenant_id, omit_superseded).await?;
             }
             has_any |= !lost.is_empty();
             inbox::merge(&store.engine(), marks::KIND, lost.iter().map(Mark::entry).collect()).await?;
+        }
+        for (epoch, streams) in uncounted {
+            late_losses::add(&store.engine(), epoch, streams).await?;
         }
         Ok(has_any)
     }
@@ -147,6 +189,11 @@ impl Continuity {
 }
 
 impl Starting {
+    /// Whether the database is a read-only standby.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.is_standby
+    }
+
     /// The latest loss, unless the data may still return.
     #[cfg(feature = "chain")]
     pub(crate) fn accepted_loss(&self) -> Option<&Epoch> {

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, PlantedDefect, Shutdown, SystemClock};
-use bowline_store::AppliedMigration;
+use bowline_store::{AppliedMigration, LineStore};
 use uuid::Uuid;
 
 use super::examiner::SelfExaminer;
+use super::identity::Identity;
 use super::keyring::Keyring;
 use super::rotation::Rotator;
 use super::{Assembly, Error, Host, Node, Watches};
 use crate::backup::{BackgroundBackups, BackupSource, HandOver, PartFiles, settle};
 use crate::config::{Config, ConfigError};
-use crate::continuity::Continuity;
+use crate::continuity::{Continuity, Starting};
 use crate::data::{DataError, DataFolder};
 use crate::disk::DiskWatch;
 use crate::parts;
@@ -80,10 +81,13 @@ impl Node {
             .map_err(|error| ConfigError::Problems(vec![error.to_string()]))?;
         #[cfg(not(feature = "agents"))]
         let clustering = parts::Clustering::default();
-        let continuity =
-            Box::pin(Continuity::open(data.path(), Arc::clone(&store), Arc::clone(&clock))).await?;
-        #[cfg(feature = "chain")]
-        Box::pin(follow_restore(&config, continuity.accepted_loss())).await?;
+        let identity = Identity {
+            data: &data,
+            config: &config,
+            store: store.as_ref(),
+            is_member: clustering.is_member(),
+        };
+        let continuity = Box::pin(start_continuity(&identity, &store, &clock)).await?;
         let (keyring, sequencer) = Box::pin(Keyring::open(&data, &config, &store.engine())).await?;
         // After the administrator's key is known: parts with listeners of their own take it.
         let parts = Arc::new(parts::compose(&config, parts::Network::default(), clustering));
@@ -94,7 +98,7 @@ impl Node {
         let files = PartFiles::Own { parts: Arc::clone(&parts), data: config.data.clone() };
         let backups = BackgroundBackups::by(&config.backup, source, files, Arc::clone(&clock));
         let host = Host {
-            store,
+            store: Arc::clone(&store),
             clock,
             sequencer,
             keys: &data,
@@ -110,6 +114,9 @@ impl Node {
             })),
         };
         let (mut assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;
+        if !continuity.is_standby() {
+            Box::pin(identity.record(&keyring)).await?;
+        }
         let (line, columns) = (assembly.line().clone(), assembly.sealed_columns());
         let rotator = Box::pin(Rotator::start(keyring, line, columns, &config)).await?;
         surface.parts.key_rotator = Some(Arc::clone(&rotator) as _);
@@ -132,6 +139,24 @@ impl Node {
             drain_time: Duration::from_secs(config.drain_secs_max),
         })
     }
+}
+
+/// Compares the data folder with the store. The keys come first, so that a node with the wrong ones changes nothing.
+async fn start_continuity(
+    identity: &Identity<'_>,
+    store: &Arc<dyn LineStore>,
+    clock: &Arc<dyn Clock>,
+) -> Result<Starting, Error> {
+    let data = identity.data.path();
+    let (continuity, arrival) =
+        Box::pin(Continuity::open(data, Arc::clone(store), Arc::clone(clock))).await?;
+    if let Some(arrival) = arrival {
+        Box::pin(identity.require(arrival, clock.now())).await?;
+    }
+    let continuity = Box::pin(continuity.start(data, arrival)).await?;
+    #[cfg(feature = "chain")]
+    Box::pin(follow_restore(identity.config, continuity.accepted_loss())).await?;
+    Ok(continuity)
 }
 
 /// A restore replaces the chain's files only on the node that runs it, and other losses replace none.

@@ -17,6 +17,9 @@ pub enum Error {
     /// The data folder.
     #[error(transparent)]
     Data(#[from] DataError),
+    /// The store was restored, and the node lacks these keys of it.
+    #[error("the store was used with keys that this node does not have: {}", .0.join(", "))]
+    Identity(Vec<&'static str>),
     /// The store, when it was opened.
     #[error(transparent)]
     Open(#[from] StoreOpenError),

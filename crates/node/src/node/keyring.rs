@@ -68,6 +68,29 @@ impl Keyring {
         config: &Config,
         engine: &Engine,
     ) -> Result<(Self, (Uuid, SecretKey)), Error> {
+        if cfg!(feature = "triggers") && configured_secrets_key(config).is_none() {
+            data.key(SECRETS_FILE).map_err(PartError::from)?;
+        }
+        let mut keyring = Self::read(data, config)?;
+        keyring.lineage(engine, KeyKind::Secrets).await?;
+        if let Some(shared) = &keyring.shared {
+            keyring.mismatches = shared.provide(data, config).await?;
+        }
+        for problem in &keyring.mismatches {
+            tracing::warn!(
+                component = "node",
+                problem,
+                "A key is not shared; see Shared keys in docs/operations/key-rotation.md"
+            );
+        }
+        let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
+        keyring.sequencer = Some(key.seed());
+        let lineage = keyring.lineage(engine, KeyKind::Sequencer).await?;
+        Ok((keyring, (sequencer_id, lineage.map_or(key, |lineage| SecretKey::from_seed(lineage.current())))))
+    }
+
+    /// Reads the secrets key, if there is one, and the adopted successors. It generates nothing.
+    pub(super) fn read(data: &DataFolder, config: &Config) -> Result<Self, DataError> {
         let supplied_secret = configured_secrets_key(config);
         let mut keyring = Self {
             path: data.path().join(ROTATED_FILE),
@@ -84,26 +107,19 @@ impl Keyring {
                 serde_json::from_str(&text).map_err(|_| keyring.error("the file is damaged"))?;
         }
         if cfg!(feature = "triggers") {
-            let secret = supplied_secret.cloned().map_or_else(|| data.key(SECRETS_FILE), Ok);
+            let secret = match supplied_secret {
+                Some(secret) => Some(secret.reveal().to_owned()),
+                None => read(&data.path().join(SECRETS_FILE))?,
+            };
             // Deliveries report an invalid key.
-            keyring.secrets =
-                bowline_runtime::parse_secrets_key(secret.map_err(PartError::from)?.reveal()).ok();
+            keyring.secrets = secret.and_then(|text| bowline_runtime::parse_secrets_key(text.trim()).ok());
         }
-        keyring.lineage(engine, KeyKind::Secrets).await?;
-        if let Some(shared) = &keyring.shared {
-            keyring.mismatches = shared.provide(data, config).await?;
-        }
-        for problem in &keyring.mismatches {
-            tracing::warn!(
-                component = "node",
-                problem,
-                "A key is not shared; see Shared keys in docs/operations/key-rotation.md"
-            );
-        }
-        let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
-        keyring.sequencer = Some(key.seed());
-        let lineage = keyring.lineage(engine, KeyKind::Sequencer).await?;
-        Ok((keyring, (sequencer_id, lineage.map_or(key, |lineage| SecretKey::from_seed(lineage.current())))))
+        Ok(keyring)
+    }
+
+    /// The secrets key of the settings or of `secrets.key`, which rotations may have replaced.
+    pub(super) fn configured_secrets_key(&self) -> Option<Key> {
+        self.secrets
     }
 
     /// The variable that supplies a predecessor of the rotation's new key, if there is one.

@@ -6,6 +6,7 @@ mod assembly;
 mod build;
 mod error;
 mod examiner;
+mod identity;
 mod keyring;
 mod rotation;
 mod shared_keys;

@@ -1,7 +1,7 @@
 //! Gives all nodes of a PostgreSQL database the same generated keys.
 //!
 //! The first node that needs a key stores it in the database, encrypted under the secrets key, and the others copy it into
-//! their data folders. An existing file is never replaced, and a key from the settings is never stored.
+//! their data folders. A key from the settings is never stored, and only `identity` replaces an existing file.
 
 use std::convert::identity;
 
@@ -14,9 +14,10 @@ use crate::data::{DataFolder, SEQUENCER_FILE, new_sequencer_file, random_hex, re
 
 const PREFIX: &str = "keys/";
 /// An empty value, which shows whether a node has the right secrets key.
-const PROBE: &str = "probe";
-const CHAIN_FILE: &str = "chain.key";
-const APPROVALS_FILE: &str = "approvals.key";
+pub(super) const PROBE: &str = "probe";
+pub(super) const AGENTS_FILE: &str = "agents.key";
+pub(super) const CHAIN_FILE: &str = "chain.key";
+pub(super) const APPROVALS_FILE: &str = "approvals.key";
 const OTHER_SECRET: &str =
     "the secrets key (BOWLINE_SECRETS_KEY or secrets.key) differs from that of the database's other nodes";
 
@@ -108,7 +109,7 @@ impl SharedKeys {
         }
         if needed_files(config).any(|name| name == CHAIN_FILE)
             && !data.path().join(CHAIN_FILE).exists()
-            && shared_records::get(&self.engine, &format!("{PREFIX}{CHAIN_FILE}")).await?.is_some()
+            && is_shared(&self.engine, CHAIN_FILE).await?
         {
             let problem = format!(
                 "{OTHER_SECRET}, so this node cannot decrypt the shared {CHAIN_FILE}; see Shared keys in docs/operations/key-rotation.md"
@@ -149,12 +150,17 @@ impl SharedKeys {
     }
 }
 
+/// Whether the database has a value of that name, readable or not.
+pub(super) async fn is_shared(engine: &Engine, name: &str) -> Result<bool, StoreError> {
+    Ok(shared_records::get(engine, &format!("{PREFIX}{name}")).await?.is_some())
+}
+
 /// Only a process that uses a key may create it, or an upgraded gateway would get ahead of the process that has the real one.
-fn needed_files(config: &Config) -> impl Iterator<Item = &'static str> {
+pub(super) fn needed_files(config: &Config) -> impl Iterator<Item = &'static str> {
     let files = [
         (SEQUENCER_FILE, config.sequencer.signing_key.is_none()),
         #[cfg(feature = "agents")]
-        ("agents.key", config.agents.enabled && config.roles.words().contains(&"agents")),
+        (AGENTS_FILE, config.agents.enabled && config.roles.words().contains(&"agents")),
         #[cfg(feature = "approvals")]
         (
             APPROVALS_FILE,
@@ -172,7 +178,7 @@ fn needed_files(config: &Config) -> impl Iterator<Item = &'static str> {
 }
 
 #[cfg(feature = "chain")]
-fn sequences_chain(config: &Config) -> bool {
+pub(super) fn sequences_chain(config: &Config) -> bool {
     config.chain.id.is_some()
         && config.chain.mode == bowline_chain::Mode::Sequencer
         && config.roles.words().contains(&"chain")

@@ -32,6 +32,7 @@ const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline 
 Nodes must be stopped. The backup is read, unpacked next to the store and verified, then moved into place
 atomically and durably; so are the agent and chain files. With --replace, the old store is kept under the name
 printed at the end. Its revocations, deactivations, erasures and legal holds stay in effect.
+Key files of an installation that began after the backup's are replaced, and kept under another name.
 If the checkpoint log cannot continue by itself, a warning names the command that helps.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
@@ -176,7 +177,8 @@ fn report(context: &Context, restored: Restored, log_obstacles: &[String]) -> Ou
         (
             "keys",
             match restored.keys.as_slice() {
-                [] => "none restored: existing keys are kept, or the node generates new ones".to_owned(),
+                [] => "none restored: the node starts only if it has the store's keys or can decrypt them"
+                    .to_owned(),
                 keys => keys.join(", "),
             },
         ),

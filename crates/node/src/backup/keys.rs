@@ -1,0 +1,78 @@
+//! Puts a backup's key files into the data folder.
+//!
+//! A file that exists is kept, unless it belongs to a later installation, such as the empty one after a total loss. It is then
+//! replaced in one step with the store, and kept under another name.
+
+use std::path::Path;
+
+use super::tolerance::Tolerance;
+use super::transfer::read_file;
+use super::verify::Meter;
+use super::{BackupError, Destination, FileRole, Manifest};
+use crate::data::DataFolder;
+
+/// An intact key file of a backup.
+pub(super) struct KeyFile {
+    name: &'static str,
+    text: Vec<u8>,
+}
+
+/// The names of a backup's key files, by what happened to them.
+#[derive(Debug, Default)]
+pub(super) struct PlacedKeys {
+    pub(super) placed: Vec<String>,
+    /// The data folder has another file of that name, which stays.
+    pub(super) differing: Vec<String>,
+}
+
+/// Reads all files before any is placed: a key left behind by a rejected backup would take precedence in the next restore.
+pub(super) async fn read_keys(
+    destination: &Destination,
+    manifest: &Manifest,
+    meter: &mut Meter<'_>,
+    tolerance: &mut Tolerance,
+) -> Result<Vec<KeyFile>, BackupError> {
+    let mut intact = Vec::new();
+    for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
+        let mut names = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]);
+        let Some(name) = names.find(|name| file.is_key(name)) else {
+            continue;
+        };
+        let mut text = Vec::new();
+        let read = read_file(destination, &manifest.id, file, meter, async |bytes| {
+            text.extend_from_slice(bytes);
+            Ok(())
+        })
+        .await;
+        if tolerance.is_intact(read)? {
+            intact.push(KeyFile { name, text });
+        }
+    }
+    Ok(intact)
+}
+
+/// Adds the files that `data` lacks. Those that differ go into `staged`, if it is given, and replace the present ones with the store.
+pub(super) fn place_keys(
+    keys: &[KeyFile],
+    data: &Path,
+    staged: Option<&Path>,
+) -> Result<PlacedKeys, BackupError> {
+    let mut outcome = PlacedKeys::default();
+    for KeyFile { name, text } in keys {
+        if DataFolder::place_key(data, name, text)? {
+            outcome.placed.push((*name).to_owned());
+            continue;
+        }
+        let path = data.join(name);
+        if std::fs::read(&path).map_err(BackupError::io(&path))?.trim_ascii_end() == text.trim_ascii_end() {
+            continue;
+        }
+        if let Some(staged) = staged {
+            DataFolder::place_key(staged, name, text)?;
+            outcome.placed.push((*name).to_owned());
+        } else {
+            outcome.differing.push((*name).to_owned());
+        }
+    }
+    Ok(outcome)
+}

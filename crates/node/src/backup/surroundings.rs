@@ -1,0 +1,56 @@
+//! What a restore learns from the data folder and from the store that it replaces.
+//!
+//! Both count only if they belong to the backup's installation. Those of a later one know nothing about the restored store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_store::continuity::{Epoch, Ledger, epochs};
+use bowline_store::{Diagnostics, Snapshot, StoreError};
+use bowline_types::Timestamp;
+
+use super::checkpoint_log::LogForecast;
+use crate::continuity::{FOLDER, LEDGER_FILE, Replaced, is_later_installation, read_replaced_store};
+
+/// The place into which a backup is restored.
+pub(super) struct Surroundings {
+    /// The backup's first epoch. Backups from before epochs have none.
+    first_epoch: Option<Epoch>,
+    pub(super) is_folder_of_later_installation: bool,
+    pub(super) log_forecast: LogForecast,
+}
+
+impl Surroundings {
+    /// Compares the data folder with the backup's store, which must have the current schema.
+    pub(super) async fn read(snapshot: &mut dyn Snapshot, data: &Path) -> Result<Self, StoreError> {
+        let first_epoch = epochs::status_in(snapshot).await?.epochs.into_iter().next();
+        let mut log_forecast = LogForecast::read(snapshot).await;
+        let mut is_later = false;
+        let file = data.join(FOLDER).join(LEDGER_FILE);
+        if file.exists() {
+            let opened = async {
+                let ledger = Ledger::open(&file)?;
+                is_later = is_later_installation(&ledger, first_epoch.as_ref()).await?;
+                Ok::<_, StoreError>(ledger)
+            };
+            let ledger = opened.await;
+            if !is_later {
+                log_forecast.add_source("the data folder's continuity ledger", ledger.as_ref()).await;
+            }
+        }
+        Ok(Self { first_epoch, is_folder_of_later_installation: is_later, log_forecast })
+    }
+
+    /// Reads the store that the backup replaces, if there is one.
+    pub(super) async fn read_replaced(
+        &mut self,
+        store: Option<Result<Arc<dyn Diagnostics>, StoreError>>,
+        backup_at: Timestamp,
+    ) -> Result<Replaced, StoreError> {
+        let replaced = Box::pin(read_replaced_store(store, backup_at, self.first_epoch.as_ref())).await?;
+        if replaced.is_source {
+            self.log_forecast.add_source("the replaced store", Ok(&replaced.entries)).await;
+        }
+        Ok(replaced)
+    }
+}

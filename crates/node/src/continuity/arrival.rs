@@ -1,0 +1,77 @@
+//! Tells whether a data folder and a store belong to the same installation.
+//!
+//! After a total loss, the nodes usually run on an empty store before the backup is restored. What they generated and remember
+//! from that time says nothing about the restored store, and must not replace any of it.
+
+use bowline_store::StoreError;
+use bowline_store::continuity::epochs::{self, Cause, Status};
+use bowline_store::continuity::{Epoch, Ledger, Server, inbox};
+use bowline_types::Timestamp;
+
+use super::{Continuity, RESTORED};
+
+/// A node's first start on a store that may have been used with other keys. At least one field is true.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival {
+    /// Whether the store was restored or reloaded.
+    pub(crate) is_restored: bool,
+    /// Whether the data folder belongs to an installation that began after the store's.
+    pub(crate) is_later_installation: bool,
+}
+
+impl Continuity {
+    /// `None` if this node has served the store before, or joins it in normal operation.
+    pub(super) async fn arrival(
+        &self,
+        status: &Status,
+        server: &Server,
+    ) -> Result<Option<Arrival>, StoreError> {
+        let first = status.epochs.first();
+        if let Some(first) = first
+            && self.ledger.get(epochs::HISTORY.kind, first.entry().key).await?.is_some()
+        {
+            return Ok(None);
+        }
+        let kinds = inbox::kinds(&self.store.engine()).await?;
+        let is_unrecorded = kinds.iter().any(|kind| kind == RESTORED || kind == inbox::RELOADED)
+            || status.epochs.last().is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
+        // A folder that is older than a restore needs the check even if it starts long afterwards.
+        let began_at = began_at(&history(&self.ledger).await?);
+        let is_recent_restore = |epoch: &Epoch| {
+            matches!(epoch.cause, Cause::Restore | Cause::Reload)
+                && (epoch.accepted_by.is_none() || began_at.is_some_and(|began_at| began_at < epoch.at))
+        };
+        let arrival = Arrival {
+            is_restored: is_unrecorded || status.epochs.iter().any(is_recent_restore),
+            is_later_installation: is_later_installation(&self.ledger, first).await?,
+        };
+        Ok((arrival.is_restored || arrival.is_later_installation).then_some(arrival))
+    }
+}
+
+/// Whether everything that `source` knows began after, and independently of, the store whose first epoch is `first`.
+pub(crate) async fn is_later_installation(
+    source: &Ledger,
+    first: Option<&Epoch>,
+) -> Result<bool, StoreError> {
+    let Some(first) = first else { return Ok(false) };
+    let history = history(source).await?;
+    let is_related =
+        history.iter().any(|epoch| epoch.id == first.id || epoch.abandoned.contains_key(&first.id));
+    Ok(!is_related && began_at(&history).is_some_and(|began_at| began_at > first.at))
+}
+
+async fn history(ledger: &Ledger) -> Result<Vec<Epoch>, StoreError> {
+    let mut history = Vec::new();
+    let mut after = String::new();
+    while let Some(page) = ledger.page(epochs::HISTORY.kind, &mut after).await? {
+        for entry in page {
+            history.push(entry.parse()?);
+        }
+    }
+    Ok(history)
+}
+
+fn began_at(history: &[Epoch]) -> Option<Timestamp> {
+    history.iter().flat_map(|epoch| epoch.abandoned.values().chain([&epoch.at])).min().copied()
+}

@@ -1,0 +1,208 @@
+//! Keeps a node from serving a restored store under another identity.
+//!
+//! Every node records fingerprints of its keys in the store, so each backup says which keys belong to it. At its first start
+//! on a restored store, a node exchanges any other key for the shared one, or does not start. No key is ever deleted.
+
+use std::path::Path;
+
+use bowline_store::key_rotations::KeyKind;
+use bowline_store::{LineStore, StoreError, shared_records};
+use bowline_types::{Secret, Timestamp};
+use sha2::{Digest as _, Sha256};
+
+use super::Error;
+use super::keyring::Keyring;
+use super::shared_keys::{AGENTS_FILE, APPROVALS_FILE, CHAIN_FILE, PROBE, is_shared, needed_files};
+use crate::config::Config;
+use crate::continuity::Arrival;
+use crate::data::{
+    DataError, DataFolder, SECRETS_FILE, SEQUENCER_FILE, configured_secrets_key, parse_key, read,
+    sequencer_key_in, set_aside,
+};
+
+const PREFIX: &str = "key-fingerprints/";
+
+/// Verifiers pin these keys, accounts derive from them, or they decrypt stored data. A source can register a new key at any time.
+const IRREPLACEABLE: [&str; 4] = [SEQUENCER_FILE, CHAIN_FILE, AGENTS_FILE, APPROVALS_FILE];
+const SOURCE_FILES: [&str; 2] = ["casper.key", "indexer.key"];
+
+/// A node's keys and its store.
+pub(super) struct Identity<'a> {
+    pub(super) data: &'a DataFolder,
+    pub(super) config: &'a Config,
+    pub(super) store: &'a dyn LineStore,
+    /// A cluster distributes and checks `agents.key` itself.
+    pub(super) is_member: bool,
+}
+
+/// What a store knows about one of the node's keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    /// It was used with this key.
+    Same,
+    /// It was used only with other keys of that name.
+    Other,
+    /// It never needed such a key, or is older than fingerprints.
+    Unrecorded,
+}
+
+impl Identity<'_> {
+    /// Sets aside the key files that the shared keys must replace.
+    ///
+    /// # Errors
+    /// [`Error::Identity`] if a key cannot be obtained. No file is set aside then.
+    pub(super) async fn require(&self, arrival: Arrival, now: Timestamp) -> Result<(), Error> {
+        let mut keyring = Keyring::read(self.data, self.config)?;
+        let mut lacking = Vec::new();
+        if cfg!(feature = "triggers") && !self.has_secrets_key(&mut keyring).await? {
+            let is_configured = configured_secrets_key(self.config).is_some();
+            lacking.push(if is_configured { "BOWLINE_SECRETS_KEY" } else { SECRETS_FILE });
+        }
+
+        let mut replaced = Vec::new();
+        for name in IRREPLACEABLE.into_iter().chain(SOURCE_FILES) {
+            let own = self.own_key(name)?;
+            let usage = self.usage(name, own.as_deref()).await?;
+            if usage == Usage::Same {
+                continue;
+            }
+            if let Some((setting, _)) = self.configured(name) {
+                lacking.extend((usage == Usage::Other).then_some(setting));
+                continue;
+            }
+            let shared = match &keyring.shared {
+                Some(shared) => shared.get(name).await?,
+                None => None,
+            };
+            // Without fingerprints, a key that differs from the shared one may be that of a node from before keys were shared.
+            let is_foreign = usage == Usage::Other || (arrival.is_later_installation && shared.is_some());
+            match shared {
+                _ if !is_foreign => {}
+                Some(shared) if own.as_ref().is_none_or(|own| *own == shared) => {}
+                Some(_) if arrival.is_restored => replaced.push(name),
+                _ if IRREPLACEABLE.contains(&name) && self.uses(name) => lacking.push(name),
+                _ => {}
+            }
+        }
+
+        if !lacking.is_empty() {
+            if !self.config.backup.accept_new_keys {
+                return Err(Error::Identity(lacking));
+            }
+            tracing::warn!(
+                component = "node",
+                keys = lacking.join(", "),
+                "The store continues with new keys; unset backup.accept_new_keys now"
+            );
+        }
+        // The keyring then creates these files from the shared keys.
+        for name in replaced {
+            set_aside(&self.data.path().join(name), now)?;
+        }
+        Ok(())
+    }
+
+    /// Records the keys that the node has loaded. The sequencer's is in the store already.
+    pub(super) async fn record(&self, keyring: &Keyring) -> Result<(), Error> {
+        let mut records = Vec::new();
+        records
+            .extend(keyring.configured_secrets_key().map(|key| record_name(SECRETS_FILE, &hex::encode(key))));
+        for name in IRREPLACEABLE.into_iter().chain(SOURCE_FILES) {
+            if name != SEQUENCER_FILE && self.uses(name) {
+                records.extend(self.own_key(name)?.map(|key| record_name(name, &key)));
+            }
+        }
+        let engine = self.store.engine();
+        for record in records {
+            if shared_records::get(&engine, &record).await?.is_some() {
+                continue;
+            }
+            match shared_records::swap(&engine, &record, None, String::new()).await {
+                // A node starts on a full disk to serve reads. Its next start records the key.
+                Err(error @ StoreError::Full(_)) => {
+                    tracing::warn!(component = "node", %error, "A key's fingerprint was not recorded");
+                }
+                written => drop(written?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the store was used with the node's secrets key, or with one that a rotation connects to it.
+    async fn has_secrets_key(&self, keyring: &mut Keyring) -> Result<bool, Error> {
+        let engine = self.store.engine();
+        let lineage = keyring.lineage(&engine, KeyKind::Secrets).await?;
+        if let Some(shared) = &keyring.shared
+            && shared.get(PROBE).await?.is_some()
+        {
+            return Ok(true);
+        }
+        for key in lineage.map(|lineage| lineage.generations.keys).unwrap_or_default() {
+            if self.usage(SECRETS_FILE, Some(&hex::encode(key))).await? == Usage::Same {
+                return Ok(true);
+            }
+        }
+        Ok(self.usage(SECRETS_FILE, None).await? == Usage::Unrecorded && !is_shared(&engine, PROBE).await?)
+    }
+
+    async fn usage(&self, name: &str, own: Option<&str>) -> Result<Usage, Error> {
+        let matches: Vec<bool> = if name == SEQUENCER_FILE {
+            let own = own.map(|text| self.sequencer_public_key(text)).transpose()?;
+            self.store.sequencer_keys().await?.iter().map(|known| Some(known.public_key) == own).collect()
+        } else {
+            let own = own.map(|key| record_name(name, key));
+            let records = shared_records::list(&self.store.engine(), &format!("{PREFIX}{name}/")).await?;
+            records.into_iter().map(|(known, _)| Some(known) == own).collect()
+        };
+        Ok(if matches.contains(&true) {
+            Usage::Same
+        } else if matches.is_empty() {
+            Usage::Unrecorded
+        } else {
+            Usage::Other
+        })
+    }
+
+    fn sequencer_public_key(&self, text: &str) -> Result<[u8; 32], DataError> {
+        let key = match self.configured(SEQUENCER_FILE) {
+            Some((setting, _)) => parse_key(text, Path::new(setting))?,
+            None => sequencer_key_in(text, &self.data.path().join(SEQUENCER_FILE))?,
+        };
+        Ok(key.public().to_bytes())
+    }
+
+    fn uses(&self, name: &str) -> bool {
+        if name == AGENTS_FILE && self.is_member {
+            return false;
+        }
+        self.configured(name).is_some() || needed_files(self.config).any(|needed| needed == name)
+    }
+
+    fn own_key(&self, name: &str) -> Result<Option<String>, DataError> {
+        match self.configured(name) {
+            Some((_, key)) => Ok(Some(key.reveal().to_owned())),
+            None => Ok(read(&self.data.path().join(name))?.map(|text| text.trim().to_owned())),
+        }
+    }
+
+    /// The name and the value of the setting that takes the place of a key file.
+    fn configured(&self, name: &str) -> Option<(&'static str, &Secret)> {
+        match name {
+            SEQUENCER_FILE => {
+                Some(("VES_SEQUENCER_SIGNING_KEY", self.config.sequencer.signing_key.as_ref()?))
+            }
+            #[cfg(feature = "chain")]
+            CHAIN_FILE if super::shared_keys::sequences_chain(self.config) => {
+                Some(("chain.private_key", self.config.chain.private_key.as_ref()?))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A key has the same fingerprint in a file and in a setting.
+fn record_name(name: &str, key: &str) -> String {
+    let digits = key.trim().trim_start_matches("0x").to_ascii_lowercase();
+    let digest = Sha256::new_with_prefix("BOWLINE_KEY_FINGERPRINT_V1").chain_update(digits).finalize();
+    format!("{PREFIX}{name}/{}", hex::encode(&digest[..16]))
+}
