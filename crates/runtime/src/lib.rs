@@ -16,6 +16,7 @@ mod failure_streak;
 mod fair_queue;
 mod fair_semaphore;
 mod json_lines;
+pub mod liveness;
 mod memory_budget;
 mod opaque_arc;
 mod planted_defect;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
+use bowline_runtime::liveness;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -24,7 +24,6 @@ use crate::{ClusterError, RefusalReason, lock};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(1_500);
 pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-const KEEPALIVE: Duration = Duration::from_secs(5);
 
 type Waiters = Mutex<HashMap<u64, oneshot::Sender<Reply>>>;
 
@@ -171,6 +170,5 @@ impl Drop for Registration<'_> {
 
 pub(super) fn configure(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
-    SockRef::from(socket)
-        .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
+    liveness::watch_peer(socket, liveness::SILENCE_MAX)
 }

@@ -86,6 +86,13 @@ pub(super) fn options(url: &str, environment: &Environment<'_>) -> Result<PgConn
     parameters.apply_tls(options)
 }
 
+/// The parameter `hostaddr`, which sqlx reads but does not reveal.
+pub(super) fn host_address(url: &str, environment: &Environment<'_>) -> Option<String> {
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let values = query.split('&').map(decode).collect();
+    Parameters { values, environment }.get("hostaddr", Some("PGHOSTADDR"))
+}
+
 fn user_info(url: &str) -> Option<&str> {
     Some(url.split_once("://")?.1.split(['/', '?']).next()?.rsplit_once('@')?.0)
 }

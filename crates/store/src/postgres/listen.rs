@@ -25,6 +25,9 @@ const RETRY_MS: u64 = 500;
 /// Between two looks at the epochs, in case a notification was lost.
 const EPOCHS_POLL: Duration = Duration::from_secs(1);
 
+/// A slower read of the epochs starts a probe of the database.
+const EPOCHS_READ_TIME_MAX: Duration = Duration::from_secs(2);
+
 pub(crate) async fn listen(
     pool: PgPool,
     tail: Tail,
@@ -32,14 +35,18 @@ pub(crate) async fn listen(
     guard: Guard,
     features: Arc<FeatureGate>,
 ) {
-    tokio::join!(hear_all(&pool, &tail, &changes, &guard, &features), poll_epochs(&pool, &changes));
+    tokio::join!(hear_all(&pool, &tail, &changes, &guard, &features), poll_epochs(&pool, &changes, &guard));
 }
 
-async fn poll_epochs(pool: &PgPool, known: &Changes) {
+/// Also the liveness check of an idle node, whose listener cannot tell a silent server from one without writes.
+async fn poll_epochs(pool: &PgPool, known: &Changes, guard: &Guard) {
+    let time_max = pool.options().get_acquire_timeout() + EPOCHS_READ_TIME_MAX;
     while !pool.is_closed() {
         tokio::time::sleep(EPOCHS_POLL).await;
-        if let Err(error) = changes::load(pool, known).await {
-            tracing::debug!(component = "store", %error, "Epochs not read");
+        match tokio::time::timeout(time_max, changes::load(pool, known)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(sqlx::Error::PoolTimedOut)) | Err(_) => guard.suspect(),
+            Ok(Err(error)) => tracing::debug!(component = "store", %error, "Epochs not read"),
         }
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod listen;
 mod passfile;
 pub(crate) mod pool;
 pub(crate) mod reading;
+mod relay;
 pub(crate) mod rows;
 mod schema;
 pub(crate) mod sessions;
@@ -104,6 +105,9 @@ const ANALYZE: &str = "ANALYZE ves_events (tenant_id, store_id, sequence_number,
 
 /// How long a trial write's result is reused, so that health pages, open to every client, cost one commit a second.
 const TRIAL_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// How long closing the store waits for statements that are still running.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The shared store; cheap to clone.
 #[derive(Debug, Clone)]
@@ -421,6 +425,9 @@ impl LineStore for PostgresStore {
 
     async fn close(&self) {
         self.companions.abort();
-        self.pool.0.close().await;
+        // The pool waits for every connection to return, which one to an unresponsive server never does.
+        if tokio::time::timeout(CLOSE_TIME_MAX, self.pool.0.close()).await.is_err() {
+            self.sessions.close_all();
+        }
     }
 }

@@ -5,13 +5,16 @@
 //! notifications and prepared statements would be another connection's. It writes nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bowline_runtime::liveness;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};
+use tokio::time::Instant;
 
 use super::error::refuse;
 use super::history;
+use super::relay::Relay;
 use crate::StoreError;
 
 /// The encodings that can store any event. With SQL_ASCII, the server stores the client's UTF-8 unconverted.
@@ -26,6 +29,9 @@ const CERTIFICATES_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a statement that does no work may take. It is less than the timeouts that would blame the database.
 const FIRST_STATEMENT_WAIT: Duration = Duration::from_millis(900);
 
+/// The limit for connections without a store. While a busy server loads a backup, it may take no data for a while.
+const BULK_SILENCE_MAX: Duration = Duration::from_secs(120);
+
 /// What is wrong with a pooler that gives a connection another session of the server from time to time.
 pub(crate) const SESSIONS_LENT: &str = "transaction pooling is not supported: set pool_mode = session for this database in PgBouncer, or connect directly to the server";
 
@@ -33,7 +39,7 @@ pub(crate) const SESSIONS_LENT: &str = "transaction pooling is not supported: se
 ///
 /// # Errors
 /// It is none, or names what this client does not do. The text holds no password.
-pub(crate) fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
+fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
     let refused = |problem: String| Err(StoreError::Unfit(format!("its URL {problem}")));
     let address = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = address.split(['/', '?', '#']).next().unwrap_or_default();
@@ -49,10 +55,30 @@ pub(crate) fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
     }
 }
 
+/// Opens one connection without a store. It has the server's default settings.
+pub(crate) async fn connect_once(url: &str, application_name: &str) -> Result<PgConnection, StoreError> {
+    open_relay(url, application_name, BULK_SILENCE_MAX)?.connect().await.map_err(|error| refuse(&error))
+}
+
+fn open_relay(url: &str, application_name: &str, silence_max: Duration) -> Result<Relay, StoreError> {
+    let options = parse_url(url)?.application_name(application_name);
+    let host_address = super::libpq::host_address(url, &super::libpq::process_variable);
+    Relay::open(options, host_address, silence_max).map_err(|error| refuse(&error.into()))
+}
+
+/// The primary that the latest session has reached.
+#[derive(Debug)]
+struct Primary {
+    /// The start time of its postmaster, which tells servers apart.
+    started_at: String,
+    last_reached: Instant,
+}
+
 /// How the store's sessions begin; cheap enough to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Sessions {
-    options: PgConnectOptions,
+    relay: Arc<Relay>,
+    primary: Arc<Mutex<Option<Primary>>>,
     /// The statements that every session begins with.
     settings: String,
     /// The last measured round-trip time, shared by all clones.
@@ -83,19 +109,35 @@ impl Sessions {
              -- A database may be told not to wait for its disk; an acknowledgement of ours does wait. What is stricter than
              -- `on`, such as `remote_apply`, stays.
              SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off';
-             {}", crate::features::report_level_sql()
+             -- A node that vanishes must not keep its locks from the others.
+             SET tcp_keepalives_idle = {idle_secs};
+             SET tcp_keepalives_interval = {interval_secs};
+             SET tcp_keepalives_count = {probes};
+             SET tcp_user_timeout = {silence_ms};
+             {report_level};
+             SELECT extract(epoch FROM pg_postmaster_start_time())::text, pg_is_in_recovery()",
+            idle_secs = liveness::IDLE_TIME.as_secs(),
+            interval_secs = liveness::PROBE_INTERVAL.as_secs(),
+            probes = liveness::PROBES_MAX,
+            silence_ms = liveness::SILENCE_MAX.as_millis(),
+            report_level = crate::features::report_level_sql(),
         );
         Ok(Self {
-            options: parse_url(url)?.application_name(application_name),
+            relay: Arc::new(open_relay(url, application_name, liveness::SILENCE_MAX)?),
+            primary: Arc::default(),
             settings,
             round_trip: Arc::default(),
         })
     }
 
-    /// Options whose first connection reads the URL's certificates and key from their files.
+    /// The options for a pool, which must have an acquire timeout.
     pub(crate) fn options(&self) -> PgConnectOptions {
-        // sqlx keeps the files' content with the options and their clones, until a setting of TLS is set.
-        self.options.clone().ssl_mode(self.options.get_ssl_mode())
+        self.relay.options()
+    }
+
+    /// Closes every connection, including those that wait for the server.
+    pub(crate) fn close_all(&self) {
+        self.relay.close_until(Instant::now());
     }
 
     /// Has the pool's new connections take up renewed certificates; never returns.
@@ -108,9 +150,26 @@ impl Sessions {
 
     /// Makes a connection's session one of the store's.
     pub(crate) async fn settle(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
-        self.first_statement(sqlx::raw_sql(AssertSqlSafe(self.settings.as_str())).execute(connection))
-            .await
-            .map(drop)
+        let settings = sqlx::raw_sql(AssertSqlSafe(self.settings.as_str()));
+        let rows = self.first_statement(settings.fetch_all(connection)).await?;
+        let server = rows.last().ok_or(sqlx::Error::RowNotFound)?;
+        let is_standby: bool = server.try_get(1)?;
+        if !is_standby {
+            self.note_primary(server.try_get(0)?);
+        }
+        Ok(())
+    }
+
+    /// Closes the connections to a previous primary. Keepalives miss those that end at a proxy or at a frozen server.
+    fn note_primary(&self, started_at: String) {
+        let mut primary = self.primary.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(previous) = primary.as_ref()
+            && previous.started_at != started_at
+        {
+            // Every session passes here, so none that began later has reached the previous server.
+            self.relay.close_until(previous.last_reached);
+        }
+        *primary = Some(Primary { started_at, last_reached: Instant::now() });
     }
 
     /// Runs a new connection's first statement. A pooler accepts the login, and then holds this statement until a session is free.
@@ -127,7 +186,7 @@ impl Sessions {
 
     /// Connects beside the pool.
     pub(crate) async fn connect(&self) -> sqlx::Result<PgConnection> {
-        let mut connection = PgConnection::connect_with(&self.options()).await?;
+        let mut connection = self.relay.connect().await?;
         self.settle(&mut connection).await?;
         Ok(connection)
     }

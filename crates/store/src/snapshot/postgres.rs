@@ -10,7 +10,7 @@ use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::Hash;
 use futures_util::TryStreamExt;
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use crate::archive::postgres::event_ids;
 use crate::keys::sequencers;
@@ -21,7 +21,7 @@ use crate::postgres::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, EVENT_COLUMNS, commitment, hash, key, signed, stored_event, stream,
     unsigned,
 };
-use crate::postgres::sessions::parse_url;
+use crate::postgres::sessions::connect_once;
 use crate::snapshot::{
     CommitmentTrace, EngineProblem, EntityBreak, EventTrace, RepeatedId, Snapshot, SnapshotConnection,
     StreamTrace, Unreadable,
@@ -85,8 +85,7 @@ impl PostgresSnapshot {
 
 /// A connection whose statements may take as long as they need.
 pub(crate) async fn connect(url: &str, application_name: &str) -> Result<PgConnection, StoreError> {
-    let options = parse_url(url)?.application_name(application_name);
-    let mut connection = PgConnection::connect_with(&options).await.map_err(|e| refuse(&e))?;
+    let mut connection = connect_once(url, application_name).await?;
     sqlx::raw_sql(UNHURRIED).execute(&mut connection).await.map_err(|e| refuse(&e))?;
     Ok(connection)
 }

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bowline_runtime::Fact;
 use bowline_types::{EngineKind, EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use tokio::sync::Mutex;
 
 use crate::Diagnostics;
@@ -30,7 +30,7 @@ use crate::postgres::error::refuse;
 use crate::postgres::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, moment, signed, stream, unsigned,
 };
-use crate::postgres::sessions::parse_url;
+use crate::postgres::sessions::connect_once;
 use crate::postgres::{PostgresStore, history};
 
 /// Milliseconds that one statement of an inspector may run.
@@ -53,8 +53,7 @@ impl PostgresInspector {
     /// # Errors
     /// The database can't be reached, or the URL is none.
     pub async fn connect(url: &str, schema: Schema) -> Result<Arc<dyn Diagnostics>, StoreError> {
-        let options = parse_url(url)?.application_name("bowline-doctor");
-        let mut connection = PgConnection::connect_with(&options).await.map_err(|e| refuse(&e))?;
+        let mut connection = connect_once(url, "bowline-doctor").await?;
         let settings = format!(
             "SET default_transaction_read_only = on; SET statement_timeout = {STATEMENT_MS_MAX};
              SET lock_timeout = {LOCK_MS_MAX}"
