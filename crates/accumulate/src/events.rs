@@ -3,6 +3,8 @@
 //! A block is only a wake-up: the submitter still queries the transaction's outcome. The reader reopens a
 //! stream that ends.
 
+use std::time::Duration;
+
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value};
 use futures_util::{SinkExt as _, StreamExt as _};
 use reqwest::{StatusCode, Upgraded, header};
@@ -19,6 +21,9 @@ use crate::url::AccountUrl;
 
 /// Bytes of one message: a block lists all of its entries.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+/// A stream without messages counts as ended, because a proxy may keep it open after its node has vanished.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The network's blocks as they are made.
 #[derive(Debug)]
@@ -48,7 +53,7 @@ impl Client {
 impl Blocks {
     /// Waits for the next block and returns its index; none once the stream has ended.
     pub async fn next(&mut self) -> Option<u64> {
-        while let Some(Ok(message)) = self.0.next().await {
+        while let Ok(Some(Ok(message))) = tokio::time::timeout(SILENCE_MAX, self.0.next()).await {
             let Message::Text(text) = message else { continue };
             // Skip a message that would take gigabytes to parse; the reader also polls.
             if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {

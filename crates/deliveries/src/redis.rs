@@ -442,12 +442,13 @@ impl RedisQueue {
             }
             Ok(Err(error)) => error,
             Err(_) => {
+                connections().reopen();
                 pass.fail();
                 return Err(QueueError::Away("timed out".to_owned()));
             }
         };
         match error.kind() {
-            _ if is_from_replica(&error) => {
+            _ if is_from_replica(&error) || error.is_timeout() => {
                 connections().reopen();
                 pass.fail();
                 Err(QueueError::Away(error.to_string()))

@@ -1,7 +1,7 @@
-//! The connections to Redis, which are replaced when the server becomes a replica.
+//! The connections to Redis, which are replaced when the server becomes a replica or stops responding.
 //!
-//! A demoted server keeps its clients connected, so the client library never reconnects by itself. A new connection resolves the
-//! host name again, or passes through the proxy again, and so reaches the new primary.
+//! Neither a demoted nor a vanished server closes its connections, so the client library never reconnects by itself. A new
+//! connection resolves the host name again, or passes through the proxy again, and so reaches the new primary.
 
 use std::time::Duration;
 

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use bowline_runtime::Backoff;
+use bowline_runtime::{Backoff, liveness};
 use futures_util::StreamExt;
 use redis::Client;
+use redis::aio::PubSubSink;
 use tokio::sync::watch;
 
 /// The channel that tells of new jobs.
@@ -44,15 +45,34 @@ pub(super) async fn listen(client: Client, heard: watch::Sender<u64>, timeout: D
             pubsub.subscribe(CHANNEL).await?;
             Ok::<_, redis::RedisError>(pubsub)
         });
-        if let Ok(Ok(mut pubsub)) = subscribed.await {
+        if let Ok(Ok(pubsub)) = subscribed.await {
             backoff.reset();
             wake();
-            let mut messages = pubsub.on_message();
-            while messages.next().await.is_some() {
-                wake();
+            let (commands, mut messages) = pubsub.split();
+            let receive = async {
+                while messages.next().await.is_some() {
+                    wake();
+                }
+            };
+            tokio::select! {
+                () = receive => {}
+                () = until_unresponsive(commands, timeout) => {}
             }
             tracing::debug!(component = "queue", "Redis tells of no new jobs until the connection is back");
         }
         tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+/// A subscriber only reads, so without pings it cannot tell a vanished server from an idle one.
+async fn until_unresponsive(mut commands: PubSubSink, timeout: Duration) {
+    loop {
+        tokio::time::sleep(liveness::IDLE_TIME).await;
+        match tokio::time::timeout(timeout, commands.ping::<redis::Value>()).await {
+            Ok(Ok(_)) => {}
+            // An ACL may forbid the command, but then the server has responded.
+            Ok(Err(error)) if error.code().is_some() => {}
+            Ok(Err(_)) | Err(_) => return,
+        }
     }
 }

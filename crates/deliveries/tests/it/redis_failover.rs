@@ -33,4 +33,43 @@ mod external {
         until_true(async || queue.start_over().await.is_ok()).await;
         until_true(async || new.ask::<(String, u64)>("PUBSUB NUMSUB action_jobs_wake").await.1 == 1).await;
     }
+
+    #[tokio::test]
+    async fn the_queue_leaves_connections_that_went_silent() {
+        let server = RedisServer::start(false).await;
+        let (generation, current) = watch::channel(0);
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("redis://{}", proxy.local_addr().unwrap());
+        let port = server.port;
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = proxy.accept().await {
+                let mut current = current.clone();
+                current.mark_unchanged();
+                let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+                tokio::spawn(async move {
+                    tokio::select! {
+                        _ = tokio::io::copy_bidirectional(&mut client, &mut server) => return,
+                        _ = current.changed() => {}
+                    }
+                    // Only the server learns that the connection has ended.
+                    drop(server);
+                    std::future::pending::<()>().await;
+                });
+            }
+        });
+        let subscribers = async || server.ask::<(String, u64)>("PUBSUB NUMSUB action_jobs_wake").await.1;
+        let subscriptions = async || {
+            let statistics: String = server.ask("INFO commandstats").await;
+            statistics.lines().find(|line| line.starts_with("cmdstat_subscribe:")).unwrap().to_owned()
+        };
+        let queue = RedisQueue::connect(RedisConfig::at(url)).await.unwrap();
+        until_true(async || queue.ping().await.is_ok() && subscribers().await == 1).await;
+
+        // An idle subscriber notices by itself.
+        let before = subscriptions().await;
+        generation.send_replace(1);
+        until_true(async || subscriptions().await != before).await;
+        assert!(queue.ping().await.is_err());
+        until_true(async || queue.ping().await.is_ok() && subscribers().await == 1).await;
+    }
 }
