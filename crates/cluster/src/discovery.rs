@@ -144,9 +144,10 @@ impl Node {
         }
     }
 
-    /// Without advertised addresses, members that all move at once can find each other only through the seeds.
+    /// Members that all move at once can find each other only through the seeds. A seed is only a further hint, which is
+    /// dropped once the peer responds at another address.
     pub(crate) async fn search_seeds(self: Arc<Self>) {
-        while self.settings.advertise.is_none() {
+        loop {
             sleep(SEARCH_INTERVAL).await;
             if self.member_peers().iter().all(|peer| peer.is_reachable()) {
                 continue;

@@ -14,7 +14,7 @@ use crate::cluster_nodes::{TestCluster, assert_total, deliver};
 use crate::server::Server;
 use crate::site::{TestSite, until};
 
-on_both! { cluster_formation { identical_members_form_one_cluster_again_and_again, } }
+on_both! { cluster_formation { identical_members_form_one_cluster_again_and_again, members_reunite_at_new_addresses, } }
 
 mod external {
     tests! { Postgres:
@@ -55,6 +55,18 @@ async fn identical_members_form_one_cluster_again_and_again(site: Arc<TestSite>)
         assert_total(&cluster.team(node).await, "counter", 1).await;
         cluster.until_doctor(node, "shared_keys", 0).await;
     }
+}
+
+async fn members_reunite_at_new_addresses(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::of(&site, 3).await;
+    let id = cluster.status(1).await["cluster_id"].take();
+    cluster.nodes.clear();
+    for node in 1..=3 {
+        let unused = cluster.addresses.remove(&(node + 3)).unwrap();
+        cluster.addresses.insert(node, unused);
+    }
+    start_together(&mut cluster, &[1, 2, 3]).await;
+    assert_eq!(cluster.status(3).await["cluster_id"], id);
 }
 
 async fn a_cluster_and_its_database_accept_only_each_other(site: Arc<TestSite>) {
