@@ -270,12 +270,13 @@ impl FactSource for Figures {
     }
 
     fn stopped(&self) -> Vec<String> {
-        self.0
-            .handle
-            .stalled()
-            .map(|stall| format!("chain {}: {}", self.0.handle.chain(), stall.problem))
-            .into_iter()
-            .collect()
+        let handle = &self.0.handle;
+        let replay = || {
+            let tip = handle.shared().progress.lacks_up_to()?;
+            Some(format!("re-executing blocks after {}, up to {tip}", handle.state().view().height()))
+        };
+        let problem = handle.stalled().map(|stall| stall.problem).or_else(replay);
+        problem.map(|problem| format!("chain {}: {problem}", handle.chain())).into_iter().collect()
     }
 }
 

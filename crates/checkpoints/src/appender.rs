@@ -31,6 +31,9 @@ const GATHERING: Duration = Duration::from_secs(10);
 
 /// The search for new commitments reads every stream, so an idle log spends at most this fraction of the time on it.
 const IDLE_SHARE: u32 = 50;
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
+/// A stopped log retries sooner, because an operator is waiting to see whether a repair has worked.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// How one pass over the streams ended.
 enum Pass {
@@ -60,6 +63,7 @@ impl<'l> Appender<'l> {
             let started = Instant::now();
             let result = Box::pin(self.pass()).await;
             let has_more = matches!(result, Ok(Pass::HasMore));
+            let idle_max = if matches!(result, Ok(Pass::Done)) { IDLE_TIME_MAX } else { RETRY_TIME_MAX };
             // Waiting does not solve an earlier problem, so that stays reported.
             if !matches!(result, Ok(Pass::Waiting))
                 && let Err(error) = Box::pin(self.report(result.err())).await
@@ -67,7 +71,7 @@ impl<'l> Appender<'l> {
                 tracing::debug!(component = "checkpoints", %error, "Cannot save the log's state");
             }
             if !has_more {
-                let rest = (started.elapsed() * IDLE_SHARE).min(Duration::from_secs(10));
+                let rest = (started.elapsed() * IDLE_SHARE).min(idle_max);
                 timeout(self.log.interval().max(rest), self.log.wake.notified()).await.ok();
             }
         }

@@ -1,12 +1,17 @@
-//! The log's status, its doctor check and its metrics.
+//! The log's status, its doctor check, its metrics and its entry in `/ready`.
 //!
-//! All three come from the database, so every node reports the same, whichever one signs.
+//! All come from the database, so every node reports the same, whichever one signs.
 
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
 use bowline_line::authorship::is_node_store;
+use bowline_part::FactSource;
 use bowline_runtime::{Check, Fact, Finding};
 use bowline_store::StoreError;
 use bowline_types::public_tenant;
 use metrics::{Unit, describe_gauge, gauge};
+use serde_json::{Value, json};
 
 use crate::log::Log;
 use crate::responses::{CheckpointStatus, WitnessStatus};
@@ -35,7 +40,9 @@ pub(crate) fn declare_metrics() {
 impl Log {
     pub(crate) fn set_metrics(&self, row: &LogRow) {
         gauge!(ENTRIES).set(row.state.size as f64);
-        gauge!(STOPPED).set(f64::from(problem(&row.state).is_some()));
+        let is_stopped = problem(&row.state).is_some();
+        self.is_stopped.store(is_stopped, Ordering::Relaxed);
+        gauge!(STOPPED).set(f64::from(is_stopped));
         gauge!(FAILING)
             .set(self.witnesses(row).iter().filter(|witness| witness.problem.is_some()).count() as f64);
     }
@@ -79,6 +86,29 @@ impl Log {
             }
         };
         self.config.witnesses.iter().map(status).collect()
+    }
+}
+
+#[async_trait]
+impl FactSource for Log {
+    fn key(&self) -> &'static str {
+        crate::part::NAME
+    }
+
+    fn is_public(&self) -> bool {
+        false
+    }
+
+    async fn facts(&self) -> Result<Value, StoreError> {
+        Ok(json!({ "is_stopped": self.is_stopped.load(Ordering::Relaxed) }))
+    }
+
+    /// The cause may name a witness or a stream, and `/ready` needs no credential.
+    fn stopped(&self) -> Vec<String> {
+        if !self.is_stopped.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        vec!["checkpoints: the log has stopped; see `bowline checkpoints status`".to_owned()]
     }
 }
 

@@ -3,6 +3,7 @@
 //! Proofs only read the database, so any node serves them, whichever one signs.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -39,6 +40,8 @@ pub(crate) struct Log {
     pub(crate) wake: Notify,
     /// Ends the wait of the task that collects cosignatures.
     pub(crate) signed: Notify,
+    /// As of the last update of the copy.
+    pub(crate) is_stopped: AtomicBool,
 }
 
 /// The key of a log's rows.
@@ -74,6 +77,7 @@ impl Log {
             copy: Mutex::default(),
             wake: Notify::new(),
             signed: Notify::new(),
+            is_stopped: AtomicBool::new(false),
         })
     }
 

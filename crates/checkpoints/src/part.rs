@@ -25,7 +25,7 @@ use crate::routes::{LogRoutes, routes};
 use crate::witnesses::WitnessClient;
 use crate::{Config, RotatedKeys, keys};
 
-const NAME: &str = "checkpoints";
+pub(crate) const NAME: &str = "checkpoints";
 
 /// Deliveries declare this file, so backups include it.
 const KEY_FILE: &str = "secrets.key";
@@ -111,6 +111,7 @@ impl Part for CheckpointsPart {
             .map_err(|error| PartError::Setting(format!("checkpoints.witnesses: {error}")))?;
         let (is_shared, copier) = (dependencies.store_is_shared, Arc::clone(&log));
         built.routes = Some(Router::from(routes()).with_state(LogRoutes(Some(Arc::clone(&log)))));
+        built.facts = vec![log.clone()];
         built.carry_over = Some(Arc::new(LogCarrier::new(Arc::clone(&log))));
         built.start_without_role = Box::new(move |tasks| spawn_copier(tasks, copier));
         built.start = Box::new(move |tasks| {

@@ -199,7 +199,7 @@ impl<'l> Collector<'l> {
                     if matches!(result, Err(Rejection::Conflict(_) | Rejection::Other(_)))
                         && let Err(error) = client.inspect(log, witness).await
                     {
-                        tracing::debug!(component = "checkpoints", %error, "Cannot compare the log with a witness");
+                        tracing::warn!(component = "checkpoints", %error, "Cannot compare the log with a witness; retrying");
                     }
                     (index, checkpoint, result)
                 });

@@ -303,7 +303,10 @@ async fn rewind_accept_continues_an_unwitnessed_log(site: Arc<TestSite>) {
     }
     shop.commit().await;
     assert_eq!(shop.size().await, 0);
+    let is_listed = async || shop.node().api().get("/ready").await.text.contains("the log has stopped");
+    until(async || is_listed().await).await;
     assert_eq!(shop.operator.types("rewind accept").await.must(0).stderr, "");
+    until(async || !is_listed().await).await;
     shop.grow().await;
     assert_eq!(log_keys(&shop.operator).await, keys);
 }
