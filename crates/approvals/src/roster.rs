@@ -72,7 +72,7 @@ impl Roster {
         }
         let (mut rows, mut problems) = (Vec::new(), Vec::new());
         for (number, cells) in &table.rows {
-            let cells = positions.map(|position| position.map(|position| cells[position].as_str()));
+            let cells = positions.map(|position| position.map(|position| &cells[position]));
             rows.push(row(*number, cells, &mut problems));
         }
         Ok(Self { rows, ignored_columns, problems })

@@ -27,8 +27,10 @@ use crate::witness::parse_log_key;
 const PAGE_RECORDS: usize = 512;
 /// Longer than the node waits for a witness.
 const RESUME_WAIT: Duration = Duration::from_secs(25);
-/// A few passes of the log at its default interval.
-const ACCEPT_WAIT: Duration = Duration::from_secs(5);
+/// Longer than a restarted node waits for the log's lease, or for the entries of other nodes.
+const ACCEPT_WAIT: Duration = Duration::from_secs(20);
+/// Far above any record or checkpoint. It bounds the memory of a page.
+const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// `bowline checkpoints`.
 #[derive(Debug, Subcommand)]
@@ -228,8 +230,8 @@ async fn recover(context: &Context, file: &Path, log_key: Option<&NoteKey>) -> O
         Failure::usage(format!("cannot read {}: {error}", file.display()))
             .next("create it with `bowline witness export --out FILE`")
     };
-    let mut lines =
-        bowline_files::JsonLines::new(File::open(file).map_err(|error| unreadable(&error))?).lines();
+    let source = File::open(file).map_err(|error| unreadable(&error))?;
+    let mut lines = bowline_files::JsonLines::with_line_limit(source, LINE_BYTES_MAX).lines();
     let header = lines.next().transpose().map_err(|error| unreadable(&error))?.unwrap_or_default();
     let ExportHeader { checkpoint } = serde_json::from_str(&header).map_err(|error| unreadable(&error))?;
     let client = context.client()?;
@@ -249,7 +251,10 @@ async fn recover(context: &Context, file: &Path, log_key: Option<&NoteKey>) -> O
         }
         failure
     })?;
-    let (mut from, mut lines) = (progress.size, lines.skip(progress.size as usize));
+    let mut from = progress.size;
+    for known in lines.by_ref().take(from as usize) {
+        known.map_err(|error| unreadable(&error))?;
+    }
     while let Some(required) = progress.required_size {
         let record = |line: std::io::Result<String>| {
             RawValue::from_string(line.map_err(|error| unreadable(&error))?)

@@ -16,15 +16,24 @@ pub struct JsonLines<'s> {
     source: BufReader<Box<dyn Read + 's>>,
     line: Vec<u8>,
     consumed: usize,
+    line_bytes_max: u64,
+    line_number: u64,
 }
 
 impl<'s> JsonLines<'s> {
-    /// Holds one line of `source` in memory. A line beyond [`TEXT_BYTES_MAX`] passes in pieces.
+    /// Holds one line of `source` in memory. A line beyond [`TEXT_BYTES_MAX`] is an error.
     pub fn new(source: impl Read + 's) -> Self {
+        Self::with_line_limit(source, TEXT_BYTES_MAX)
+    }
+
+    /// The same for a format with shorter lines.
+    pub fn with_line_limit(source: impl Read + 's, line_bytes_max: u64) -> Self {
         Self {
             source: BufReader::with_capacity(BUFFER_BYTES, Box::new(decoding_reader(source))),
             line: Vec::new(),
             consumed: 0,
+            line_bytes_max,
+            line_number: 0,
         }
     }
 }
@@ -34,8 +43,15 @@ impl BufRead for JsonLines<'_> {
         while self.consumed == self.line.len() {
             self.line.clear();
             self.consumed = 0;
-            if self.source.by_ref().take(TEXT_BYTES_MAX).read_until(b'\n', &mut self.line)? == 0 {
+            if self.source.by_ref().take(self.line_bytes_max + 1).read_until(b'\n', &mut self.line)? == 0 {
                 break;
+            }
+            self.line_number += 1;
+            if self.line.len() as u64 > self.line_bytes_max {
+                self.line.clear();
+                let problem =
+                    format!("line {} is longer than {} bytes", self.line_number, self.line_bytes_max);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
             }
             let length = self.line.trim_ascii_end().len();
             if length == 0 {
@@ -58,5 +74,17 @@ impl Read for JsonLines<'_> {
         let bytes = self.fill_buf()?.read(buffer)?;
         self.consume(bytes);
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endless_line_is_an_error() {
+        let mut lines = JsonLines::with_line_limit(b"{}\r\n\n".chain(io::repeat(b'x')), 100).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "{}");
+        assert_eq!(lines.next().unwrap().unwrap_err().to_string(), "line 3 is longer than 100 bytes");
     }
 }

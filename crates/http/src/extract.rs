@@ -22,6 +22,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::access::Access;
 use crate::bulk;
 use crate::error::ApiError;
+use crate::linger;
 use crate::meter::Meter;
 use crate::names::{names_of, object_of, query_of};
 use crate::read_scope::common_parameters;
@@ -140,6 +141,10 @@ impl RawBody {
         let too_large = || too_large(max);
         let is_packed = is_packed(request.headers())?;
         if request.body().size_hint().lower() > max as u64 {
+            // Such a client has not begun to send, and reading would invite it to.
+            if !request.headers().contains_key(header::EXPECT) {
+                linger::discard(request.into_body());
+            }
             return Err(too_large());
         }
         let meter = Meter::of(request.extensions());
@@ -153,6 +158,7 @@ impl RawBody {
             })?;
             let Some(piece) = frame.data_ref() else { continue };
             if incoming.len() + piece.len() > max {
+                linger::discard(body);
                 return Err(too_large());
             }
             incoming.push(piece)?;

@@ -22,6 +22,7 @@ mod extract;
 mod frame;
 mod last_event_id;
 mod limiter;
+mod linger;
 mod long_answer;
 mod meter;
 mod metrics;

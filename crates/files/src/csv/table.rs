@@ -3,9 +3,13 @@
 //! The delimiter is a comma, a semicolon or a tab, or the one in Excel's `sep=` line. Cells are trimmed and blank rows skipped.
 //! A row with too many or too few cells is an error, because its values may be in the wrong columns.
 
-use csv::ReaderBuilder;
+use std::io::Read as _;
+
+use csv::{ReaderBuilder, StringRecord};
 
 const COLUMNS_MAX: usize = 500;
+/// The reader keeps eight bytes for each delimiter of a row, so counting its columns afterwards comes too late.
+const ROW_BYTES_MAX: u64 = 256 << 10;
 
 /// A whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,7 +17,7 @@ pub struct Table {
     /// The first row.
     pub headings: Vec<String>,
     /// The other rows, each with the number of its first line and as many cells as there are headings.
-    pub rows: Vec<(usize, Vec<String>)>,
+    pub rows: Vec<(usize, StringRecord)>,
 }
 
 impl Table {
@@ -33,12 +37,26 @@ impl Table {
             [b's', b'e', b'p', b'=', delimiter, b'\n', rest @ ..] => (*delimiter, rest),
             all => (delimiter_of(&text), all),
         };
-        let mut reader =
-            ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(body);
+        let mut reader = ReaderBuilder::new()
+            .delimiter(delimiter)
+            .has_headers(false)
+            .flexible(true)
+            .from_reader(body.take(ROW_BYTES_MAX));
         let mut table = Self { headings: Vec::new(), rows: Vec::new() };
-        let mut record = csv::StringRecord::new();
+        let mut record = StringRecord::new();
         let (mut number, mut counted) = (1, 0);
-        while reader.read_record(&mut record).map_err(|error| error.to_string())? {
+        loop {
+            reader.get_mut().set_limit(ROW_BYTES_MAX);
+            let has_record = reader.read_record(&mut record);
+            // The limit looks like the end of the file to the reader, so its result would be a truncated row.
+            if reader.get_ref().limit() == 0 {
+                return Err(format!(
+                    "row {number} is longer than {ROW_BYTES_MAX} bytes, or has a quotation mark that is not closed"
+                ));
+            }
+            if !has_record.map_err(|error| error.to_string())? {
+                break;
+            }
             // A record's position precedes the blank lines that the reader skipped.
             let end = reader.position().byte() as usize;
             let source = &body[counted..end];
@@ -53,7 +71,7 @@ impl Table {
             if record.len() > COLUMNS_MAX {
                 return Err(format!("row {first} has more than {COLUMNS_MAX} columns"));
             }
-            table.push(first, record.iter().map(|cell| cell.trim().to_owned()).collect())?;
+            table.push(first, record.iter().map(str::trim).collect())?;
             if table.rows.len() > rows_max {
                 return Err(format!("it has more than {rows_max} rows"));
             }
@@ -61,23 +79,25 @@ impl Table {
         if table.headings.is_empty() { Err("it is empty".to_owned()) } else { Ok(table) }
     }
 
-    fn push(&mut self, number: usize, mut cells: Vec<String>) -> Result<(), String> {
+    fn push(&mut self, number: usize, mut cells: Vec<&str>) -> Result<(), String> {
         let (found, expected) = (cells.len(), self.headings.len());
-        while cells.last().is_some_and(String::is_empty) {
+        while cells.last().is_some_and(|cell| cell.is_empty()) {
             cells.pop();
         }
         if cells.is_empty() {
             return Ok(());
         }
         if expected == 0 {
-            self.headings = cells;
+            self.headings = cells.into_iter().map(str::to_owned).collect();
         } else if found < expected || cells.len() > expected {
             return Err(format!(
                 "row {number} has {found} cells, but the first row, which must have the headings, has {expected}"
             ));
         } else {
-            cells.resize(expected, String::new());
-            self.rows.push((number, cells));
+            cells.resize(expected, "");
+            let mut row = StringRecord::with_capacity(cells.iter().map(|cell| cell.len()).sum(), expected);
+            row.extend(cells);
+            self.rows.push((number, row));
         }
         Ok(())
     }
@@ -99,7 +119,7 @@ mod tests {
     #[test]
     fn every_way_of_saving_gives_the_same_table() {
         let expected = Table::parse("a,b\n\"Müller, Ann\",\n".as_bytes(), 9).unwrap();
-        assert_eq!(expected.rows, [(2, vec!["Müller, Ann".to_owned(), String::new()])]);
+        assert_eq!(expected.rows, [(2, StringRecord::from(vec!["Müller, Ann", ""]))]);
         let utf16: Vec<u8> =
             "\u{feff}a\tb\r\nMüller, Ann\t\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let texts = [
@@ -110,6 +130,15 @@ mod tests {
         for bytes in texts.map(str::as_bytes).into_iter().chain([&utf16[..]]) {
             assert_eq!(Table::parse(bytes, 9).as_ref(), Ok(&expected), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn the_size_limit_applies_to_each_row() {
+        let problem = Table::parse(format!("a,b\n1,2\n{}", ",".repeat(9 << 20)).as_bytes(), 9).unwrap_err();
+        assert!(problem.starts_with("row 3 is longer than"), "{problem}");
+        let row = format!("1,{}\n", "ü".repeat(100_000));
+        let table = Table::parse(format!("a,b\n{}", row.repeat(5)).as_bytes(), 9).unwrap();
+        assert_eq!(table.rows.iter().map(|(_, cells)| cells[1].len()).collect::<Vec<_>>(), [200_000; 5]);
     }
 
     #[test]

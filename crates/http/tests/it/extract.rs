@@ -122,6 +122,23 @@ async fn a_body_is_bounded_before_it_is_read_and_refused_with_the_place_of_its_f
 }
 
 #[tokio::test]
+async fn a_client_that_sends_before_it_reads_sees_the_size_limit() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let listener = ListenerSetup::new().await.serve(routes()).await;
+    let request = listener.request(Method::POST, "/raw").build().unwrap();
+    let address = request.url().socket_addrs(|| None).unwrap()[0];
+    let body = vec![b'x'; 20 << 20];
+    let head = format!("POST /raw HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n", body.len());
+    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+    socket.write_all(head.as_bytes()).await.unwrap();
+    socket.write_all(&body).await.unwrap();
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
+}
+
+#[tokio::test]
 async fn a_misplaced_body_is_refused_behind_the_credential() {
     let all = delete(async |_: Principal| "gone").get(async |_: Principal| "listed");
     let listener = ListenerSetup::new().await.serve(Router::new().route("/all", all)).await;

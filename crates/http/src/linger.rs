@@ -1,0 +1,30 @@
+//! Reads the rest of an oversized body, so that its sender gets to see the error.
+//!
+//! Closing a socket with unread input resets the connection, and a client that is still sending then reports a network failure.
+//! The response does not wait for this, and nothing that is read is kept.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use http_body_util::BodyExt as _;
+
+/// The largest file that the command line reads whole.
+const BYTES_MAX: u64 = 64 << 20;
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Discards the body in the background. Beyond the limits, its connection closes.
+pub(crate) fn discard(mut body: Body) {
+    if body.size_hint().lower() > BYTES_MAX {
+        return;
+    }
+    tokio::spawn(tokio::time::timeout(TIME_MAX, async move {
+        let mut bytes = 0;
+        while bytes <= BYTES_MAX
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            bytes += frame.data_ref().map_or(0, |piece| piece.len() as u64);
+            // A fast sender always has the next piece ready.
+            tokio::task::yield_now().await;
+        }
+    }));
+}
