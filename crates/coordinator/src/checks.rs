@@ -27,6 +27,11 @@ pub(crate) const CHECKS: &[Check<Facts>] = &[
         judge: |facts| run(facts, members),
     },
     Check {
+        name: "cluster_database",
+        about: "every member can use its database",
+        judge: |facts| run(facts, database),
+    },
+    Check {
         name: "cluster_gossip",
         about: "members reach each other, and their clocks agree",
         judge: |facts| run(facts, gossip),
@@ -124,6 +129,20 @@ fn members(status: &Status) -> Finding {
     Finding::ok("all members are alive").with("members", count)
 }
 
+fn database(status: &Status) -> Finding {
+    let live = status.members.iter().filter(|member| member.status == Health::Alive);
+    let problems: Vec<_> = live
+        .filter_map(|member| Some(format!("{}: {}", member.node, member.database_problem.as_ref()?)))
+        .collect();
+    if problems.is_empty() {
+        return Finding::ok("no member reports a problem with its database");
+    }
+    Finding::fail(
+        problems.join("; "),
+        "run `bowline doctor` on that member; its agents move to members that are ready",
+    )
+}
+
 fn gossip(status: &Status) -> Finding {
     if let Some(nodes) = named(status, |member| !member.cannot_reach.is_empty()) {
         return Finding::warn(
@@ -212,7 +231,9 @@ fn replicas(status: &Status) -> Finding {
             "bowline cluster rebuild --node NODE --from-peers",
         );
     }
-    match named(status, |member| member.is_cordoned || member.role == "isolated") {
+    // A member without its database lifts its own cordon.
+    let is_cordoned = |member: &MemberStatus| member.is_cordoned && member.database_problem.is_none();
+    match named(status, |member| is_cordoned(member) || member.role == "isolated") {
         Some(nodes) => {
             Finding::warn(format!("isolated or cordoned: {nodes}"), "bowline cluster rejoin --node NODE")
         }
@@ -304,6 +325,7 @@ mod tests {
             ("standing", json!("minority"), "cluster_quorum"),
             ("members_expected", json!(5), "cluster_members"),
             ("status", json!("failed"), "cluster_members"),
+            ("database_problem", json!("it cannot reach the database"), "cluster_database"),
             ("convergence_ms", json!(6_000), "cluster_gossip"),
             ("cannot_reach", json!(["b"]), "cluster_gossip"),
             ("clock_offset_ms", json!(-9_000), "cluster_gossip"),

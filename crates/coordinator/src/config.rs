@@ -52,6 +52,8 @@ pub struct Config {
     pub free_disk_mib_min: u64,
     /// Durable messages that a node queues while it is in a minority; 0 rejects them instead.
     pub queued_writes_max: u64,
+    /// A provider replicates PostgreSQL in a way that the server does not show, so `doctor` expects no standby.
+    pub managed_database: bool,
     /// Rolling upgrades.
     pub upgrade: UpgradeConfig,
     /// Set by the program, not by a file.
@@ -107,6 +109,7 @@ impl Default for Config {
             log_mib_max: defaults.log_bytes_max >> 20,
             free_disk_mib_min: defaults.free_disk_bytes_min >> 20,
             queued_writes_max: defaults.queued_writes_max,
+            managed_database: false,
             upgrade: UpgradeConfig::default(),
             process: ProcessInfo::default(),
         }

@@ -26,6 +26,7 @@ mod model;
 mod operations;
 mod part;
 mod peers;
+mod readiness;
 pub mod releases;
 pub mod responses;
 mod rollout;

@@ -64,6 +64,9 @@ pub struct Status {
     pub plan: Option<Plan>,
     /// Null on PostgreSQL, where all members share the event log.
     pub event_log: Option<EventLogStatus>,
+    /// The setting `cluster.managed_database`.
+    #[serde(default)]
+    pub has_managed_database: bool,
     /// This node's clock.
     #[schema(value_type = String, format = "date-time")]
     pub time: Timestamp,
@@ -130,6 +133,10 @@ pub struct MemberStatus {
     pub certificate_expires_at: Option<Timestamp>,
     /// Why it needs a rebuild.
     pub damage: Option<String>,
+    /// Whether it is alive and in the majority, and can use its disk and its database. Absent in responses of version 0.4.0.
+    pub is_ready: Option<bool>,
+    /// Why it cannot use its database.
+    pub database_problem: Option<String>,
 }
 
 /// The members on one side of a partition. Stopped nodes look the same as unreachable ones.

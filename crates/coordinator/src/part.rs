@@ -199,6 +199,8 @@ fn start(member: Arc<Member>, tasks: &Tasks) {
     for (name, period, round) in rounds {
         spawn(tasks, name, Box::pin(repeat(member.clone(), name, period, round)));
     }
+    let watcher = member.clone();
+    spawn(tasks, "cluster readiness", Box::pin(async move { watcher.watch_database().await }));
     spawn(tasks, "cluster healing", Box::pin(async move { member.heal_partitions().await }));
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bowline_cluster::{ClusterError, Health, MemberView, Verification, View};
+use bowline_cluster::{ClusterError, Health, MemberView, Standing, Verification, View};
 use bowline_ves::Hash;
 use futures_util::future::join_all;
 use sha2::{Digest as _, Sha256};
@@ -21,10 +21,11 @@ impl Member {
     pub(crate) fn status(&self) -> Result<Status> {
         let (view, settings, agents) =
             (self.cluster.view(), self.cluster.settings(), self.workload.agents_by_node());
-        let members = view
-            .members
-            .iter()
-            .map(|member| describe(member, &view, agents.get(&member.name).copied().unwrap_or(0)));
+        let mut members = Vec::new();
+        for member in &view.members {
+            let agents = agents.get(&member.name).copied().unwrap_or(0);
+            members.push(describe(member, &view, agents, self.database_report(&member.name)?.problem));
+        }
         let rejections = view.refusals.iter().map(|record| Rejection {
             peer: record.peer.clone(),
             problem: record.refusal.to_string(),
@@ -35,7 +36,7 @@ impl Member {
             standing: self.cluster.standing(),
             term: view.term,
             members_expected: settings.bootstrap_expect,
-            members: members.collect(),
+            members,
             partitions: partitions(&view),
             queued_writes: self.workload.queued_writes(),
             is_replay_held: self.is_replay_held(),
@@ -50,6 +51,7 @@ impl Member {
             default_organization: self.read(ORGANIZATION)?.0,
             plan: self.plan()?,
             event_log: self.event_log_status(),
+            has_managed_database: self.config.managed_database,
             time: self.line.clock.now(),
             cluster_id: view.cluster_id,
             leader: view.leader,
@@ -141,7 +143,7 @@ impl From<Verification> for Outcome {
     }
 }
 
-fn describe(member: &MemberView, view: &View, agents: u64) -> MemberStatus {
+fn describe(member: &MemberView, view: &View, agents: u64, database_problem: Option<String>) -> MemberStatus {
     let report = member.report.as_ref();
     let load = report.map(|report| &report.load);
     let role = match member {
@@ -155,6 +157,8 @@ fn describe(member: &MemberView, view: &View, agents: u64) -> MemberStatus {
         .iter()
         .filter(|other| other.name != member.name && [member.health, other.health] == [Health::Alive; 2]);
     let cut_off = others.filter(|other| report.is_some_and(|report| !report.reaches.contains(&other.name)));
+    let is_serving = member.health == Health::Alive
+        && report.is_some_and(|report| report.standing == Standing::Majority && !report.is_disk_low);
     MemberStatus {
         node: member.name.clone(),
         address: member.address.clone(),
@@ -177,6 +181,8 @@ fn describe(member: &MemberView, view: &View, agents: u64) -> MemberStatus {
         is_disk_low: report.is_some_and(|report| report.is_disk_low),
         certificate_expires_at: report.map(|report| report.certificate_expires),
         damage: report.and_then(|report| report.damage.clone()),
+        is_ready: Some(is_serving && database_problem.is_none()),
+        database_problem,
     }
 }
 

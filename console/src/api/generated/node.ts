@@ -3839,8 +3839,10 @@ export interface components {
       clock_offset_ms: number;
       cpu_percent?: number | null;
       damage?: string | null;
+      database_problem?: string | null;
       is_cordoned: boolean;
       is_disk_low: boolean;
+      is_ready?: boolean | null;
       last_seen_secs?: number | null;
       mailbox_messages?: number | null;
       memory_bytes?: number | null;
@@ -3955,6 +3957,7 @@ export interface components {
       default_organization?: string | null;
       disk_problem?: string | null;
       event_log?: components["schemas"]["ClusterEventLog"] | null;
+      has_managed_database?: boolean;
       is_replay_held: boolean;
       leader?: string | null;
       log_bytes: number;

@@ -71,12 +71,13 @@ def agents(nodes: Sequence[Container]) -> None:
         assert json.loads(node.execute("caxton", "agent", "invoke", "counter", *ORGANIZATION.split()))["total"] == total
 
 
-def require_clean_doctor(node: Container, *passed: str, options: str = "") -> None:
-    """No check warns or fails, and the `passed` ones were not skipped."""
+def require_clean_doctor(node: Container, *passed: str, options: str = "", warned: Sequence[str] = ()) -> None:
+    """Exactly the `warned` checks warn, none fails, and the `passed` ones were not skipped."""
 
     def is_clean() -> bool:
         checks = node.bowline(f"doctor {options}", exits=(0, 1, 2))["checks"]
-        checks = [one for one in checks if one["check"] not in TIMING_CHECKS]
+        assert set(warned) <= {one["check"] for one in checks if one["status"] == "warn"}, checks
+        checks = [one for one in checks if one["check"] not in (*TIMING_CHECKS, *warned)]
         required = {"ready", "migrations", *passed}
         assert required <= {one["check"] for one in checks}, [one["check"] for one in checks]
         problems = [one for one in checks if one["status"] not in (["ok"] if one["check"] in required else ["ok", "skipped"])]

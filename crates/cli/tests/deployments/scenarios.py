@@ -228,7 +228,7 @@ def check_metrics(member: Container) -> None:
 
 def check_members(members: Sequence[Container]) -> None:
     for member in members:
-        require_clean_doctor(member, "backups", "chain_blocks", "cluster_members")
+        require_clean_doctor(member, "backups", "chain_blocks", "cluster_members", warned=["replication"])
 
 
 def check_agent_cluster(site: Site, members: Sequence[Container]) -> None:

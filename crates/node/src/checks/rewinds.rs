@@ -13,12 +13,18 @@ pub(super) const CHECKS: &[Check<Facts>] = &[
         about: "the database has all acknowledged data, or its loss was accepted",
         judge: rewind,
     },
-    Check { name: "replication", about: "commits wait for a standby, if there is one", judge: replication },
+    Check {
+        name: "replication",
+        about: "commits wait for a standby, which a cluster must have",
+        judge: replication,
+    },
 ];
 
 pub(super) struct Facts {
     status: Fact<RewindStatus>,
     replication: Fact<Option<Replication>>,
+    /// A cluster exists to survive the loss of a machine, which a single database server defeats.
+    needs_standby: bool,
 }
 
 pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
@@ -40,7 +46,10 @@ pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
         }
         Err(reason) => Err(reason.clone()),
     };
-    bowline_part::run(CHECKS, &Facts { status, replication }, look)
+    let cluster = look.answers.node(&["api", "v1", "cluster"]).await;
+    let needs_standby =
+        cluster.is_ok_and(|json| json["data"].is_object() && json["data"]["has_managed_database"] != true);
+    bowline_part::run(CHECKS, &Facts { status, replication, needs_standby }, look)
 }
 
 fn rewind(facts: &Facts) -> Finding {
@@ -76,6 +85,10 @@ fn replication(facts: &Facts) -> Finding {
         Ok(Some(Replication { standbys: 0, is_synchronous: true })) => Finding::fail(
             "commits wait for a synchronous standby, but none is connected, so every write is stalled",
             "start the standby; if it is lost, clear synchronous_standby_names on the primary until you have replaced it",
+        ),
+        Ok(Some(Replication { standbys: 0, .. })) if facts.needs_standby => Finding::warn(
+            "the cluster's database has no standby, so losing its machine loses every write since the last backup",
+            "add a synchronous standby (docs/operations/deployment.md); if a provider replicates the database, set cluster.managed_database",
         ),
         Ok(None | Some(Replication { standbys: 0, .. })) => Finding::nothing("no standby is connected"),
         Ok(Some(Replication { is_synchronous: true, .. })) => Finding::ok("commits wait for a standby"),

@@ -3,6 +3,7 @@
 //! The counters and the registry of agents must be linearizable, and each acknowledged message must be handled once. Two
 //! scripted scenarios show that the same check fails for a build without fencing or serials.
 
+mod database;
 mod faults;
 mod history;
 mod network;
@@ -12,6 +13,10 @@ mod workload;
 use std::sync::Arc;
 use std::time::Instant;
 
+use self::database::{
+    agents_leave_a_member_without_the_database, writes_resume_after_packets_are_dropped,
+    writes_resume_behind_a_stalled_proxy,
+};
 use self::faults::Fault;
 use self::history::Verdict;
 use self::network::Network;
@@ -24,6 +29,16 @@ mod external {
         cluster_faults {
             histories_survive_faults_on_three_nodes,
             histories_survive_faults_on_five_nodes,
+        }
+    }
+}
+
+mod postgres {
+    tests! { Postgres:
+        cluster_faults {
+            writes_resume_behind_a_stalled_proxy,
+            writes_resume_after_packets_are_dropped,
+            agents_leave_a_member_without_the_database,
         }
     }
 }

@@ -85,6 +85,22 @@ impl Network {
         address(self.base, node)
     }
 
+    /// The address at which the nodes reach this process, if they have namespaces.
+    pub(super) fn gateway(&self) -> Option<IpAddr> {
+        matches!(self.kind, Kind::Namespaces { .. }).then_some(self.base.into())
+    }
+
+    /// Drops what a server's port sends to these ports of a node in a namespace.
+    pub(super) fn drop_responses(&self, node: usize, server_port: u16, node_ports: &[u16]) {
+        let Kind::Namespaces { nodes, .. } = &self.kind else { panic!("proxies cannot drop packets") };
+        for port in node_ports {
+            nodes[node].run(
+                "nft",
+                &format!("add rule ip faults input tcp sport {server_port} tcp dport {port} drop"),
+            );
+        }
+    }
+
     pub(super) fn seed(&self) -> SocketAddr {
         match &self.kind {
             Kind::Namespaces { .. } => (self.ip(0), self.port).into(),

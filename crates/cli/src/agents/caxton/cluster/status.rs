@@ -23,6 +23,7 @@ pub(super) fn members(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome {
         {
             text(&standing)
         }
+        _ if member.status == Health::Alive && member.database_problem.is_some() => "not-ready".to_owned(),
         _ => text(&member.status),
     };
     let (members, list) = (status.members.iter(), &status.document["members"]);
@@ -69,7 +70,15 @@ pub(super) async fn show(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome 
             let damaged = members.iter().find_map(|member| {
                 Some(format!("{} is damaged: {}", text(&member.node), text(member.damage.as_ref()?)))
             });
-            trouble(&node).or(disk.map(str::to_owned)).or(damaged)
+            let not_ready =
+                members.iter().filter(|member| member.status == Health::Alive).find_map(|member| {
+                    Some(format!(
+                        "{} is not ready: {}",
+                        text(&member.node),
+                        text(member.database_problem.as_ref()?)
+                    ))
+                });
+            trouble(&node).or(disk.map(str::to_owned)).or(damaged).or(not_ready)
         }
         Standing::Minority => Some("minority partition".to_owned()),
         Standing::Starting if status.cluster_id.is_none() => {

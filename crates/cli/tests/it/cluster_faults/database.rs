@@ -1,0 +1,151 @@
+//! The connections to PostgreSQL go silent, without being closed.
+//!
+//! A stalled proxy still acknowledges packets, like a frozen server or a load balancer. Dropped packets are a machine that has vanished.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, Mutex};
+
+use bowline_conformance::free_port;
+use bowline_neighbours::Switchboard;
+use reqwest::Url;
+use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::network::Network;
+use crate::agents_node::module;
+use crate::author::{Author, INGEST};
+use crate::client::Api;
+use crate::cluster_agents::deploy_on;
+use crate::cluster_nodes::{TestCluster, assert_total, deliver};
+use crate::node::{ADMIN_KEY, BINARY};
+use crate::server::Server;
+use crate::site::{TestSite, until};
+
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// Returns a proxy, and the URL that leads through it.
+async fn stallable(database_url: &str) -> (Switchboard, String) {
+    let mut url = Url::parse(database_url).unwrap();
+    let mut proxy = Switchboard::default();
+    proxy.route((LOOPBACK, url.port().unwrap()).into());
+    url.set_port(Some(proxy.add(LOOPBACK).await.port())).unwrap();
+    (proxy, url.into())
+}
+
+/// Repeats one append until it is acknowledged.
+async fn append(api: &Api, author: &Author) {
+    let body = author.body(&author.events(1));
+    until(async || {
+        api.try_ask("POST", INGEST, body.clone()).await.is_ok_and(|response| response.status == 200)
+    })
+    .await;
+}
+
+async fn assert_head(api: &Api, author: &Author, expected: u64) {
+    let path = author.path("head", "");
+    until(async || api.get(&path).await.body()["head_sequence"] == expected).await;
+}
+
+pub(super) async fn writes_resume_behind_a_stalled_proxy(site: Arc<TestSite>) {
+    let server = Server::start_in(&site).await;
+    let (proxy, url) = stallable(&server.url()).await;
+    let mut node = site.node("data").env("DATABASE_URL", &url).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    append(&api, &author).await;
+
+    proxy.strand(LOOPBACK, LOOPBACK);
+    tokio::join!(append(&api, &author), async {
+        server.crash().await;
+        server.start().await;
+    });
+    assert_head(&api, &author, 2).await;
+    node.until_said("Notifications were interrupted").await;
+
+    proxy.block(LOOPBACK, LOOPBACK);
+    node.until_said("cause=\"connecting timed out\"").await;
+    node.terminate();
+    node.ended().await;
+}
+
+pub(super) async fn writes_resume_after_packets_are_dropped(site: Arc<TestSite>) {
+    let network = Network::best(1).await;
+    let Some(gateway) = network.gateway() else {
+        // Without namespaces, only a proxy can make a connection silent.
+        return Box::pin(writes_resume_behind_a_stalled_proxy(site)).await;
+    };
+    // The server listens on loopback, which the node's namespace does not share.
+    let mut url = Url::parse(&site.database_url().unwrap()).unwrap();
+    let database = url.socket_addrs(|| None).unwrap()[0];
+    let listener = TcpListener::bind((gateway, 0)).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    url.set_ip_host(gateway).unwrap();
+    url.set_port(Some(port)).unwrap();
+    let node_ports = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&node_ports);
+    tokio::spawn(async move {
+        while let Ok((mut client, source)) = listener.accept().await {
+            seen.lock().unwrap().push(source.port());
+            let mut server = TcpStream::connect(database).await.unwrap();
+            client.set_nodelay(true).unwrap();
+            server.set_nodelay(true).unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    let (prefix, _) = network.launch(0);
+    let api_port = free_port();
+    let data = site.path("data");
+    let line = format!("{prefix} {BINARY} serve --host 0.0.0.0 --port {api_port} --data {}", data.display());
+    let words: Vec<_> = line.split_whitespace().collect();
+    std::os::unix::fs::symlink("/usr/bin/env", site.path("env")).unwrap();
+    let node =
+        site.node("data").env("DATABASE_URL", url.as_str()).called(site.path("env"), &words).start().await;
+    let api = Api::new(&format!("http://{}:{api_port}", network.ip(0))).with_key(ADMIN_KEY);
+    let author = Author::known_to(&api).await;
+    append(&api, &author).await;
+
+    // The server stays the same, so only TCP can tell that these connections are dead.
+    let ports = node_ports.lock().unwrap().clone();
+    network.drop_responses(0, port, &ports);
+    append(&api, &author).await;
+    assert_head(&api, &author, 2).await;
+    node.until_said("Notifications were interrupted").await;
+}
+
+pub(super) async fn agents_leave_a_member_without_the_database(site: Arc<TestSite>) {
+    let mut cluster = TestCluster::of(&site, 2).await;
+    let (proxy, url) = stallable(&site.database_url().unwrap()).await;
+    let join = format!("--join {}", cluster.addresses[&1].cluster);
+    let third = cluster.spec(3, &join).env("DATABASE_URL", &url).start().await;
+    cluster.nodes.insert(3, third);
+    cluster.until_healthy().await;
+    let teams = [cluster.team(1).await];
+    deploy_on(&teams[0], 3, "counter", module("counter"), json!({})).await;
+    deliver(&teams, "counter").await;
+    let third = async || cluster.status(1).await["members"][2].take();
+    until(async || {
+        let member = third().await;
+        member["is_ready"] == true && member["agents"] == 1
+    })
+    .await;
+
+    proxy.block(LOOPBACK, LOOPBACK);
+    until(async || third().await["agents"] == 0).await;
+    assert!(
+        cluster.until_doctor(1, "cluster_database", 2).await.contains("node-3: it cannot reach the database")
+    );
+    until(async || {
+        cluster.caxton(2, "cluster status").await.stdout.contains("DEGRADED (node-3 is not ready")
+    })
+    .await;
+    deliver(&teams, "counter").await;
+    assert_total(&teams[0], "counter", 2).await;
+
+    proxy.heal();
+    until(async || {
+        let member = third().await;
+        member["is_ready"] == true && member["is_cordoned"] == false
+    })
+    .await;
+    cluster.until_doctor(1, "cluster_database", 0).await;
+}
