@@ -116,6 +116,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     Ok(true)
 }
 
+/// The image archive alone, for a stripped binary of any size.
+pub(crate) fn image_archive(root: &Path, binary: &Path, version: &str) -> Result<Vec<u8>> {
+    let content = fs::read(binary).with_context(|| format!("cannot read {}", binary.display()))?;
+    let source = Source { root, version: version.to_owned(), binary: content };
+    image::archive(&source, &image::Base::of_this_machine(binary)?)
+}
+
 fn version(workspace: &Workspace) -> Result<String> {
     let metadata = workspace.metadata()?;
     let package = metadata.packages.iter().find(|package| package.name.as_str() == "bowline-cli");

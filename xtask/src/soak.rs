@@ -10,6 +10,8 @@
 //! chain's formats. Fuzzing needs a C++ compiler and no other toolchain than the tests. The repository changes only by
 //! an input that broke a law: it is added to the seeds, and every later test run tries it.
 
+mod containers;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,8 +26,8 @@ use crate::{new_subsystem, toolchains, verifier};
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Run only the whole-product test, on each topology
-    #[arg(value_parser = ["stories"], conflicts_with_all = ["fuzz", "filter"])]
+    /// Run only the whole-product test on each topology, or the shipped files in a container engine
+    #[arg(value_parser = ["stories", "containers"], conflicts_with = "fuzz")]
     only: Option<String>,
 
     /// Run the whole-product test with this seed, instead of the seeds 1 to 10
@@ -145,6 +147,12 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let secs = options.minutes.saturating_mul(60).max(1);
     if options.fuzz {
         return fuzz(workspace, secs);
+    }
+    if options.only.as_deref() == Some("containers") {
+        return containers::run(workspace, options);
+    }
+    if options.only.is_some() && options.filter.is_some() {
+        bail!("`stories` cannot be combined with --filter");
     }
     let binary =
         options.binary.as_ref().map(fs::canonicalize).transpose().context("there is no such binary")?;

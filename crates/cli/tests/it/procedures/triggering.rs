@@ -16,7 +16,7 @@ use crate::site::{TestSite, closed_url, until};
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/triggers.md"),
-    not_run_max: 3,
+    not_run_max: 0,
     run_min: 22,
     incidents: &["Circuit breakers are open"],
 };

@@ -1,0 +1,109 @@
+//! Pastes the blocks of a manual page that need a container engine, which the ordinary page tests leave out.
+//!
+//! Every command must succeed, and its output must contain the lines below it, in order. `…` stands for any text.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+
+use super::shell::Shell;
+
+const FENCE: &str = "```console not-run: needs a container engine";
+
+pub(super) struct Page {
+    commands: Vec<PageCommand>,
+}
+
+struct PageCommand {
+    heading: String,
+    line: String,
+    expected: Vec<String>,
+    is_pasted: bool,
+}
+
+impl Page {
+    pub(super) fn read(shell: &Shell, path: &str) -> Result<Self> {
+        let text =
+            fs::read_to_string(shell.folder().join(path)).with_context(|| format!("cannot read {path}"))?;
+        Self::parse(&text)
+    }
+
+    fn parse(text: &str) -> Result<Self> {
+        let mut commands: Vec<PageCommand> = Vec::new();
+        let mut heading = "";
+        let mut lines = text.lines();
+        while let Some(line) = lines.next() {
+            if line.starts_with("##") {
+                heading = line.trim_start_matches('#').trim();
+            }
+            if line != FENCE {
+                continue;
+            }
+            for line in lines.by_ref().take_while(|line| *line != "```") {
+                match line.strip_prefix("$ ") {
+                    Some(command) => commands.push(PageCommand {
+                        heading: heading.to_owned(),
+                        line: command.to_owned(),
+                        expected: Vec::new(),
+                        is_pasted: false,
+                    }),
+                    None => commands
+                        .last_mut()
+                        .context("output without a command")?
+                        .expected
+                        .push(line.to_owned()),
+                }
+            }
+        }
+        Ok(Self { commands })
+    }
+
+    /// Pastes the blocks directly under a heading.
+    pub(super) fn paste(&mut self, shell: &Shell, heading: &str) -> Result<()> {
+        ensure!(
+            self.commands.iter().any(|command| command.heading == heading),
+            "no commands under {heading:?}"
+        );
+        for command in self.commands.iter_mut().filter(|command| command.heading == heading) {
+            let PageCommand { line, expected, .. } = &*command;
+            eprintln!("$ {line}");
+            let output = shell.run_quietly(&format!("exec 2>&1; {line}"))?;
+            ensure!(
+                contains_in_order(&output, expected),
+                "`{line}` should print {expected:?}, but printed:\n{output}"
+            );
+            command.is_pasted = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn require_all_pasted(&self) -> Result<()> {
+        for command in &self.commands {
+            ensure!(command.is_pasted, "the soak does not paste the commands under {:?}", command.heading);
+        }
+        Ok(())
+    }
+}
+
+fn contains_in_order(output: &str, expected: &[String]) -> bool {
+    let mut pieces = expected.iter().flat_map(|line| line.split('…'));
+    pieces.try_fold(output, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_command_wrong_output_and_a_skipped_block_are_errors() {
+        let sections = [("Good", "$ echo a b c\na … c"), ("Wrong", "$ echo c a\na…c"), ("Failed", "$ false")];
+        let text = sections.map(|(heading, block)| format!("## {heading}\n{FENCE}\n{block}\n```\n")).concat();
+        let mut page = Page::parse(&text).unwrap();
+        let shell = Shell::new(&std::env::temp_dir());
+        page.paste(&shell, "Good").unwrap();
+        for heading in ["Wrong", "Failed", "Absent"] {
+            assert!(page.paste(&shell, heading).is_err(), "{heading}");
+        }
+        assert!(page.require_all_pasted().is_err());
+    }
+}
