@@ -18,7 +18,8 @@ esac
 SERVICES="postgres redis api-gateway event-processor action-workers ponder-indexers"
 CHECKS="processes migrations lock_contention redis matching progress indexer_lag indexer_endpoints queue_depth"
 QUEUE_MAX=1000
-DOCTOR_SECS_MAX=10
+# With locked tables, the doctor needs about 8.5 s for its own timeouts.
+DOCTOR_SECS_MAX=12
 LOG_SECS_MAX=8
 ERRORS='"level":"error"|(^|[^[:alnum:]_"])ERROR([^[:alnum:]_]|$)'
 
