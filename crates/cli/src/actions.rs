@@ -20,7 +20,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::terminal::response::{self, plain};
-use crate::triggers::{OrganizationArgs, call_for_one};
+use crate::triggers::{OrganizationArgs, call_for_one, list_for_one};
 
 /// `bowline actions`.
 #[derive(Debug, Args)]
@@ -87,7 +87,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     match options.command {
         Command::Call(options) => return call(context, options).await,
         Command::List(organization) => {
-            match call_for_one(context, organization, Call::get(&["api", "v1", "actions"])).await? {
+            match list_for_one(context, organization, Call::get(&["api", "v1", "actions"])).await? {
                 None => {}
                 Some(text) if context.is_json() => output::line(&text)?,
                 Some(text) => output::table(

@@ -14,7 +14,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::terminal::response::{self, plain};
-use crate::triggers::{OrganizationArgs, call_for_one};
+use crate::triggers::{OrganizationArgs, call_for_one, list_for_one};
 
 /// Less than the node's limit for one request.
 const POLL_SECS_MAX: u64 = 20;
@@ -222,7 +222,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         .query("story_id", options.story)
         .query("limit", options.limit)
         .query("cursor", options.cursor);
-    let Some(text) = call_for_one(context, options.organization, request).await? else {
+    let Some(text) = list_for_one(context, options.organization, request).await? else {
         return Ok(Exit::Done);
     };
     if context.is_json() {

@@ -11,6 +11,7 @@ pub(crate) mod exit;
 pub(crate) mod groups;
 pub(crate) mod local;
 pub(crate) mod man;
+pub(crate) mod organization;
 pub(crate) mod output;
 pub(crate) mod program;
 pub(crate) mod progress;

@@ -16,10 +16,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::file::{INLINE_CONTRACT_CALLS, Kind};
-use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::local::Remembered;
+use crate::terminal::organization::default_organization;
 use crate::terminal::response::{self, Envelope, Verbatim};
 
 pub(super) const SETTINGS: &[&str] = &["api", "v1", "action-settings"];
@@ -75,8 +74,7 @@ impl Api {
                 Ok(_) => {}
                 // The key implies no tenant.
                 Err(error) if error.status() == Some(400) => {
-                    api.organization =
-                        Some(Remembered::load_or_create(context.data(), StreamArgs::default())?.tenant_id);
+                    api.organization = Some(default_organization(context).await?);
                 }
                 Err(error) => return Err(error.into()),
             }

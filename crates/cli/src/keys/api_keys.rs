@@ -6,14 +6,13 @@ use bowline_client::answers::{ApiKey, ApiKeys, MadeApiKey};
 use bowline_client::{Call, answers};
 use bowline_types::{AgentId, StoreId, TenantId, Timestamp};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::AgentRef;
+use crate::terminal::organization::cluster_default;
 use crate::terminal::output;
-use crate::terminal::response::Envelope;
 
 /// `bowline api-keys`.
 #[derive(Debug, Subcommand)]
@@ -104,21 +103,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     }
 }
 
-/// Builds without the `agents` feature lack the coordinator's type, and may still call a cluster.
-#[derive(Deserialize)]
-struct ClusterStatus {
-    default_organization: Option<TenantId>,
-}
-
 /// The named or remembered tenant, or else the cluster's default.
 async fn tenant(context: &Context, named: Option<TenantId>) -> Result<TenantId, Failure> {
     let known = context.tenant(named);
     if known.is_ok() || context.only_prints() {
         return known;
     }
-    let status =
-        context.client()?.json::<Envelope<ClusterStatus>>(&Call::get(&["api", "v1", "cluster"])).await;
-    status.ok().and_then(|status| status.data.default_organization).map_or(known, Ok)
+    cluster_default(context).await?.map_or(known, Ok)
 }
 
 async fn create(context: &Context, options: CreateOptions) -> Outcome {

@@ -18,10 +18,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{ORGANIZATION, OrganizationArgs};
-use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
-use crate::terminal::local::Remembered;
+use crate::terminal::organization::{default_organization, refuse_to_guess};
 
 pub(crate) const PATH: [&str; 3] = ["api", "v1", "triggers"];
 
@@ -118,6 +117,24 @@ pub(crate) async fn call_for_one(
     organization: OrganizationArgs,
     call: Call,
 ) -> Result<Option<String>, Failure> {
+    Box::pin(send(context, organization, call, false)).await
+}
+
+/// The same for a list, which fails instead of creating an organization beside existing ones.
+pub(crate) async fn list_for_one(
+    context: &Context,
+    organization: OrganizationArgs,
+    call: Call,
+) -> Result<Option<String>, Failure> {
+    Box::pin(send(context, organization, call, true)).await
+}
+
+async fn send(
+    context: &Context,
+    organization: OrganizationArgs,
+    call: Call,
+    is_list: bool,
+) -> Result<Option<String>, Failure> {
     let client = context.client()?;
     let call = organization.on(call);
     if context.prints(&client, &call) {
@@ -125,8 +142,10 @@ pub(crate) async fn call_for_one(
     }
     match client.text(&call).await {
         Err(error) if lacks_organization(&error) => {
-            let remembered = Remembered::load_or_create(context.data(), StreamArgs::default())?;
-            let organization = OrganizationArgs { organization: Some(remembered.tenant_id) };
+            if is_list {
+                refuse_to_guess(context).await?;
+            }
+            let organization = OrganizationArgs { organization: Some(default_organization(context).await?) };
             Ok(Some(client.text(&organization.on(call)).await?))
         }
         answered => Ok(Some(answered?)),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::agents_node::Team;
-use crate::author::Author;
+use crate::author::{Author, INGEST};
 use crate::backup_history::{operate, unpack_backup};
 use crate::backups::stop;
 use crate::chain_node::{self, call};
@@ -26,6 +26,7 @@ on_both! {
     total_loss {
         a_restore_replaces_the_keys_of_the_empty_installation,
         a_restored_store_is_not_served_without_its_keys,
+        lists_do_not_guess_an_organization,
     }
 }
 
@@ -113,6 +114,19 @@ async fn a_restore_replaces_the_keys_of_the_empty_installation(site: Arc<TestSit
         author.commit(&node.api(), None, None).await.json();
         until(async || size().await > before).await;
         stop(node).await;
+    }
+}
+
+/// A backup without key files lacks the saved organization.
+async fn lists_do_not_guess_an_organization(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    assert_eq!(node.api().post(INGEST, author.body(&author.events(1))).await.status, 200);
+    let operator = Person::with_key(&site, &node, ADMIN_KEY);
+    for command in ["calls list --state unknown", "actions list"] {
+        let refused = operator.types(command).await;
+        assert!(refused.must(2).stderr.contains("--organization"), "{refused:?}");
+        operator.types(&format!("{command} --organization {}", Uuid::from_u128(7))).await.must(0);
     }
 }
 

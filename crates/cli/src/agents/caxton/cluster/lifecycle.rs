@@ -121,6 +121,13 @@ async fn until_caught_up(site: &Site<'_>, nodes: usize) -> Result<(), Failure> {
         Err(failure) => failure.exit != Exit::Unreachable,
     };
     if wait(LAUNCH_TIME_MAX, "", is_over).await.is_err() {
+        if !process::is_taken(site.api.context.data()) {
+            return Err(Failure::new(
+                Exit::Unreachable,
+                "this machine's node has exited instead of starting",
+            )
+            .next("see its log; after a restore, check BOWLINE_SECRETS_KEY"));
+        }
         output::talk(&format!(
             "waiting until {} reports that all nodes have caught up",
             site.api.context.server()

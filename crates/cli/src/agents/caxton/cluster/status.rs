@@ -70,14 +70,16 @@ pub(super) async fn show(site: &Site<'_>, status: &Verbatim<Status>) -> Outcome 
             let damaged = members.iter().find_map(|member| {
                 Some(format!("{} is damaged: {}", text(&member.node), text(member.damage.as_ref()?)))
             });
-            let not_ready =
-                members.iter().filter(|member| member.status == Health::Alive).find_map(|member| {
+            let live = members.iter().filter(|member| member.status == Health::Alive);
+            let not_ready = live
+                .filter_map(|member| {
                     Some(format!(
                         "{} is not ready: {}",
                         text(&member.node),
                         text(member.database_problem.as_ref()?)
                     ))
-                });
+                })
+                .reduce(|earlier, later| format!("{earlier}; {later}"));
             trouble(&node).or(disk.map(str::to_owned)).or(damaged).or(not_ready)
         }
         Standing::Minority => Some("minority partition".to_owned()),

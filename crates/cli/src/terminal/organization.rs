@@ -1,0 +1,58 @@
+//! The organization of a command that names none and whose credential implies none.
+//!
+//! It is the saved one, or else the cluster's default, so that all members and all commands agree. Only without both is a new one created.
+
+use std::collections::BTreeSet;
+
+use bowline_client::Call;
+use bowline_client::answers::Streams;
+use bowline_types::{TenantId, public_tenant};
+use serde::Deserialize;
+
+use super::args::StreamArgs;
+use super::context::Context;
+use super::exit::Failure;
+use super::local::Remembered;
+use super::response::Envelope;
+
+/// How many organizations an error names.
+const NAMED_MAX: usize = 5;
+
+/// Builds without the `agents` feature lack the coordinator's type, and may still call a cluster.
+#[derive(Deserialize)]
+struct ClusterStatus {
+    default_organization: Option<TenantId>,
+}
+
+/// `None` if the node is unclustered, or does not show its cluster to this credential.
+pub(crate) async fn cluster_default(context: &Context) -> Result<Option<TenantId>, Failure> {
+    let call = Call::get(&["api", "v1", "cluster"]);
+    let status = context.client()?.json::<Envelope<ClusterStatus>>(&call).await;
+    Ok(status.ok().and_then(|status| status.data.default_organization))
+}
+
+/// Saves the organization on first use.
+pub(crate) async fn default_organization(context: &Context) -> Result<TenantId, Failure> {
+    if let Some(saved) = Remembered::load(context.data())? {
+        return Ok(saved.tenant_id);
+    }
+    let tenant = cluster_default(context).await?;
+    Ok(Remembered::load_or_create(context.data(), StreamArgs { tenant, store: None })?.tenant_id)
+}
+
+/// For lists. That of a new organization is empty, which looks like an answer about the server's data, as after a restore on a new machine.
+#[cfg_attr(not(feature = "triggers"), allow(dead_code, reason = "only lists of actions and calls use it"))]
+pub(crate) async fn refuse_to_guess(context: &Context) -> Result<(), Failure> {
+    if Remembered::load(context.data())?.is_some() || cluster_default(context).await?.is_some() {
+        return Ok(());
+    }
+    let streams: Streams = context.client()?.json(&Call::get(&["api", "v1", "ves", "streams"])).await?;
+    let mut existing: BTreeSet<TenantId> = streams.data.iter().map(|head| head.tenant_id).collect();
+    existing.remove(&public_tenant());
+    if existing.is_empty() {
+        return Ok(());
+    }
+    let named: Vec<String> = existing.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    Err(Failure::usage(format!("no organization is specified or saved; the server has {}", named.join(", ")))
+        .next("specify one with --organization; `bowline head` lists all of them"))
+}
