@@ -56,7 +56,7 @@ pub(crate) fn run() -> Outcome {
         for remark in remarks {
             tracing::warn!(component = "casper", remark, "Setting has another effect here");
         }
-        let stop = serve::stop_signal()?;
+        let mut stop = Box::pin(serve::stop_signal()?);
         if config.casper.is_rpc_only() {
             Box::pin(config.serve_casper_rpc(stop))
                 .await
@@ -65,8 +65,8 @@ pub(crate) fn run() -> Outcome {
         }
         tokio::select! {
             found = config.find_network() => found.map_err(|error| Failure::usage(error.to_string()))?,
-            () = stop => return Ok(Exit::Done),
+            () = &mut stop => return Ok(Exit::Done),
         }
-        Box::pin(serve::start(config, start_failed)).await
+        Box::pin(serve::start_until(config, start_failed, stop)).await
     })
 }

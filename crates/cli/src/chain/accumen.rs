@@ -75,7 +75,7 @@ pub(crate) fn run() -> Outcome {
             let data = config.data.display();
             tracing::warn!(component = "chain", %data, "storage.backend is `memory`: all data is discarded when the node stops");
         }
-        let stop = serve::stop_signal()?;
+        let mut stop = Box::pin(serve::stop_signal()?);
         let ready = async {
             config.find_sequencers().await.map_err(|error| Failure::usage(error.to_string()))?;
             wait_for_folder(&config).await;
@@ -83,9 +83,9 @@ pub(crate) fn run() -> Outcome {
         };
         tokio::select! {
             ready = ready => ready?,
-            () = stop => return Ok(Exit::Done),
+            () = &mut stop => return Ok(Exit::Done),
         }
-        Box::pin(serve::start(config, |error| refused(error, &file))).await
+        Box::pin(serve::start_until(config, |error| refused(error, &file), stop)).await
     })
 }
 

@@ -12,6 +12,7 @@ use std::process::Command;
 use bowline_node::{Config, Error, LogConfig, LogStyle, Node, Role, Roles};
 use bowline_runtime::LogFormat;
 use clap::Args;
+use futures_util::future::BoxFuture;
 
 use crate::operate::config::unread_variables;
 use crate::operate::refusals::start_failed;
@@ -144,11 +145,25 @@ fn as_logged(failure: Failure, style: LogStyle) -> Failure {
 
 /// Runs a node until a stop signal. `refused` words why one does not start, for whoever wrote the settings.
 pub(crate) async fn start(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
-    let style = config.log.format;
-    Box::pin(serve(config, refused)).await.map_err(|failure| as_logged(failure, style))
+    start_until(config, refused, Box::pin(stop_signal()?)).await
 }
 
-async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
+/// The same for a caller that already watches for the signal. Between two watchers, a signal would be lost.
+pub(crate) async fn start_until(
+    config: Config,
+    refused: impl FnOnce(Error) -> Failure,
+    stop: BoxFuture<'static, ()>,
+) -> Outcome {
+    let style = config.log.format;
+    Box::pin(serve(config, refused, stop)).await.map_err(|failure| as_logged(failure, style))
+}
+
+/// `stop` is watched before anything is opened, so that a signal during the start is not lost.
+async fn serve(
+    config: Config,
+    refused: impl FnOnce(Error) -> Failure,
+    mut stop: BoxFuture<'static, ()>,
+) -> Outcome {
     #[cfg(feature = "agents")]
     let (config, program) = super::member::Program::launch(config)?;
     #[cfg(not(feature = "agents"))]
@@ -178,8 +193,6 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
             "JWT_SECRET (api.auth.jwt_secret) is not set: tokens are rejected, and only API keys are accepted"
         );
     }
-    // Watched before anything is opened, so that a stop signal during the start is not lost.
-    let mut stop = Box::pin(stop_signal()?);
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
     let bulky_share = config.line.bulky_share_percent;
     let build = async {
