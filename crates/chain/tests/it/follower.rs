@@ -268,7 +268,7 @@ pub(crate) async fn a_sequencer_on_an_older_copy_takes_its_blocks_back(database:
     let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
     let second = listen(None).await;
     let makes = config(json!({"peers": [url(&second)]}));
-    let (follower, address, copy) = follower_and_older_copy(&one, &two, second).await;
+    let (follower, address, copy) = Box::pin(follower_and_older_copy(&one, &two, second)).await;
     let restored = copy.start(&makes, Some(listen(Some(address)).await)).await;
     until(async || balance(&restored.handle, &RECEIVER) == 2).await;
     pay(&restored, 2).await;
@@ -281,12 +281,13 @@ pub(crate) async fn of_two_branches_in_one_epoch_the_promoted_one_stays(database
     let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
     let second = listen(None).await;
     let knows_it = config(json!({"peers": [url(&second)]}));
-    let (follower, address, copy) = follower_and_older_copy(&one, &two, second).await;
+    let (follower, address, copy) = Box::pin(follower_and_older_copy(&one, &two, second)).await;
     until(async || follower.handle.stalled().is_some()).await;
     // The follower reconnects before the branches differ, so only a heartbeat can reveal the fork.
     let reconnected = until(async || follower.handle.stalled().is_none());
     // It knows no peer, and makes other blocks than those that were lost.
-    let restored = copy.start_after(&config(json!({})), Some(listen(Some(address)).await), reconnected).await;
+    let restored =
+        Box::pin(copy.start_after(&config(json!({})), Some(listen(Some(address)).await), reconnected)).await;
     restored.handle.submit(transfer(1, 7)).await.unwrap();
     until(async || balance(&restored.handle, &RECEIVER) == 8).await;
     until(async || has_problem(&follower, "two branches in one epoch")).await;
@@ -306,7 +307,7 @@ pub(crate) async fn of_two_branches_in_one_epoch_the_promoted_one_stays(database
 
 pub(crate) async fn a_former_sequencer_without_peers_is_told_to_stop(database: Arc<TestDatabase>) {
     let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
-    let (new, address, _) = follower_and_older_copy(&one, &two, listen(None).await).await;
+    let (new, address, _) = Box::pin(follower_and_older_copy(&one, &two, listen(None).await)).await;
     new.handle.promote(true).await.unwrap();
     let old = one.start(&config(json!({})), Some(listen(Some(address)).await)).await;
     until(async || has_problem(&old, "add the new sequencer to chain.peers")).await;
@@ -356,7 +357,7 @@ pub(crate) async fn a_follower_finds_a_slot_among_many_strangers(database: Arc<T
 /// The test fills the follower's pool, as a sequencer leaves it that is killed after a block.
 pub(crate) async fn a_follower_drops_waiting_transactions_that_a_block_has(database: Arc<TestDatabase>) {
     let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
-    let (follower, _, _) = follower_and_older_copy(&one, &two, listen(None).await).await;
+    let (follower, _, _) = Box::pin(follower_and_older_copy(&one, &two, listen(None).await)).await;
     let (pool, account) = (follower.handle.pool(), AccountState { nonce: 0, balance: FUND });
     let (included, waiting) = (transfer(1, 1), transfer(2, 1));
     for transaction in [&waiting, &included] {
