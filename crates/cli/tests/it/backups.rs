@@ -249,6 +249,10 @@ pub(crate) async fn what_agents_keep_and_what_waits_for_them_is_in_a_backup(site
     words.extend(site.database_url().is_some().then_some("--replace"));
     let restored = fresh.restores(&words).await.json(0);
     assert_eq!(restored["parts"], json!([{ "part": "agents", "old_files": null }]), "{restored}");
+    // The backup has no key files, and the node does not start without them.
+    for name in ["secrets.key", "sequencer.key", "agents.key"] {
+        std::fs::copy(site.path("data").join(name), site.path("fresh").join(name)).unwrap();
+    }
     let node = site.node("fresh").config(&config.to_string()).start().await;
     let team = team.at(&node);
     team.change("agents/waiting/resume", json!({})).await;
