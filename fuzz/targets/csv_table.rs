@@ -6,6 +6,9 @@
 use bowline_files::csv::Table;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    if let Ok(export) = Table::parse_export(bytes, 100, |heading| heading == "a") {
+        assert!(export.rows.iter().all(|(_, cells)| cells.len() == export.headings.len()));
+    }
     let Ok(table) = Table::parse(bytes, 100) else { return };
     assert!(table.rows.iter().all(|(_, cells)| cells.len() == table.headings.len()));
     assert!(table.rows.is_sorted_by(|earlier, later| earlier.0 < later.0));

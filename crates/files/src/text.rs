@@ -1,6 +1,6 @@
 //! Text encodings: UTF-8, and UTF-16 with a byte order mark as Windows PowerShell writes it.
 //!
-//! Other encodings cannot be told apart reliably, so they are errors.
+//! Other encodings cannot be told apart reliably, so they are errors. Only a spreadsheet's export may also be Windows-1252.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -51,6 +51,20 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
             invalid(&format!("line {line} is not UTF-8 text"))
         }),
     }
+}
+
+/// Decodes what Excel saves as plain "CSV" in Western locales. `None` if the bytes are more likely damaged Unicode, binary
+/// data or another alphabet's code page.
+pub(crate) fn decode_windows_1252(bytes: &[u8]) -> Option<String> {
+    let has_utf8_letters = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
+    // Western words mix accented letters with ASCII ones; Cyrillic, Greek and Asian words have none of the latter.
+    let has_other_alphabet = bytes.windows(4).any(|run| run.iter().all(|byte| !byte.is_ascii()));
+    if has_utf8_letters || has_other_alphabet {
+        return None;
+    }
+    let (text, _) = encoding_rs::WINDOWS_1252.decode_without_bom_handling(bytes);
+    let has_controls = text.chars().any(|letter| letter.is_control() && !letter.is_ascii_whitespace());
+    (!has_controls).then(|| text.into_owned())
 }
 
 /// Decodes a stream that starts with a byte order mark. Other bytes pass unchanged, so the caller still validates UTF-8.

@@ -7,7 +7,11 @@ use std::io::Read as _;
 
 use csv::{ReaderBuilder, StringRecord};
 
+use crate::text::decode_windows_1252;
+
 const COLUMNS_MAX: usize = 500;
+/// Lines of an export among which its headings must be.
+const TITLE_LINES_MAX: usize = 20;
 /// The reader keeps eight bytes for each delimiter of a row, so counting its columns afterwards comes too late.
 const ROW_BYTES_MAX: u64 = 256 << 10;
 
@@ -26,16 +30,29 @@ impl Table {
     /// # Errors
     /// What is wrong with it, and where.
     pub fn parse(bytes: &[u8], rows_max: usize) -> Result<Self, String> {
-        if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
-            return Err("it is a workbook; save it as CSV UTF-8".to_owned());
-        }
-        let text = crate::decode(bytes)
-            .map_err(|error| error.to_string())?
-            .replace("\r\n", "\n")
-            .replace('\r', "\n");
+        let text = decode(bytes)?;
+        Self::parse_text(&with_line_feeds(&text), rows_max)
+    }
+
+    /// Like [`Self::parse`], for a report from another program: it may be Windows-1252, and have a title above its headings.
+    /// The headings are the first line with a cell that `is_key_heading` accepts.
+    ///
+    /// # Errors
+    /// What is wrong with it, and where.
+    pub fn parse_export(
+        bytes: &[u8],
+        rows_max: usize,
+        is_key_heading: impl Fn(&str) -> bool,
+    ) -> Result<Self, String> {
+        let text = decode(bytes).or_else(|problem| decode_windows_1252(bytes).ok_or(problem))?;
+        let text = with_line_feeds(&text);
+        Self::parse_text(&without_title(&text, is_key_heading), rows_max)
+    }
+
+    fn parse_text(text: &str, rows_max: usize) -> Result<Self, String> {
         let (delimiter, body) = match text.as_bytes() {
             [b's', b'e', b'p', b'=', delimiter, b'\n', rest @ ..] => (*delimiter, rest),
-            all => (delimiter_of(&text), all),
+            all => (delimiter_of(text), all),
         };
         let mut reader = ReaderBuilder::new()
             .delimiter(delimiter)
@@ -103,6 +120,31 @@ impl Table {
     }
 }
 
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+        return Err("it is a workbook; save it as CSV UTF-8".to_owned());
+    }
+    crate::decode(bytes).map_err(|error| error.to_string())
+}
+
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// Empties the lines above the headings, so that the rows keep their numbers. Without such headings, nothing changes.
+fn without_title(text: &str, is_key_heading: impl Fn(&str) -> bool) -> String {
+    let has_heading = |line: &str| {
+        line.split([',', ';', '\t', '|']).any(|cell| is_key_heading(cell.trim().trim_matches('"')))
+    };
+    let title_lines = text.lines().take(TITLE_LINES_MAX).position(has_heading).unwrap_or(0);
+    let mut result = String::with_capacity(text.len());
+    for (index, line) in text.split_inclusive('\n').enumerate() {
+        let is_title = index < title_lines && !(index == 0 && line.starts_with("sep="));
+        result.push_str(if is_title { "\n" } else { line });
+    }
+    result
+}
+
 /// The most frequent candidate outside quotes in the first line with text.
 fn delimiter_of(text: &str) -> u8 {
     let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
@@ -129,6 +171,18 @@ mod tests {
         ];
         for bytes in texts.map(str::as_bytes).into_iter().chain([&utf16[..]]) {
             assert_eq!(Table::parse(bytes, 9).as_ref(), Ok(&expected), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn an_export_may_have_a_title_and_be_windows_1252() {
+        let parse = |bytes: &[u8]| Table::parse_export(bytes, 9, |heading| heading == "mail");
+        let table = parse(b"Staff, all sites\r\n\r\nname;mail\r\nM\xfcller \x80;m\r\n").unwrap();
+        assert_eq!(table.headings, ["name", "mail"]);
+        assert_eq!(table.rows, [(4, StringRecord::from(vec!["Müller €", "m"]))]);
+        // Damaged UTF-8, Windows-1251, and a byte that Windows-1252 does not define.
+        for bytes in [&b"mail\n\xc3\xbc \xfc"[..], b"mail\n\xc8\xe2\xe0\xed", b"mail\nM\x81ller"] {
+            assert!(parse(bytes).unwrap_err().contains("line 2 is not UTF-8"), "{bytes:?}");
         }
     }
 
