@@ -164,7 +164,8 @@ impl Caller {
             return Err(Objection::Ended);
         }
         let mut objection = Objection::NoTransition(to_state);
-        for voter in self.voters() {
+        // A customer votes only for the requester.
+        for voter in self.voters().skip(usize::from(self.is_customer_of(instance))) {
             match self.authorize_vote(instance, voter, to_state) {
                 Ok(rules) => return Ok((voter.principal, rules)),
                 // The objection to the absent person says more than that the caller lacks the role.

@@ -18,12 +18,14 @@ mod casper;
 mod chapters;
 mod checks;
 mod config;
+mod customer;
 mod desk;
 mod entity;
 mod erasure;
 mod listener;
 mod messages;
 mod metrics;
+pub mod migration;
 mod openid;
 mod outcome_event;
 mod part;
@@ -33,6 +35,7 @@ mod people;
 mod personnel;
 mod projection;
 pub mod proof;
+mod recording;
 mod refusal;
 pub mod responses;
 mod roster;
@@ -52,7 +55,8 @@ pub use condition::{Comparison, Condition};
 pub use config::{Config, OrganizationName};
 pub use definition::{Approvers, Definition, EXAMPLE, InferredOutcome, Outcome, Problem, State, Transition};
 pub use desk::{
-    Challenge, DecisionChallenge, Desk, NewInstance, NewPasskey, RebuildProgress, SignedIn, WalletAnswer,
+    Challenge, DecisionChallenge, Desk, ImportOptions, NewInstance, NewPasskey, RebuildProgress, SignedIn,
+    WalletAnswer,
 };
 pub use entity::{NODE_AGENT, STORE_ID, Workflow, stream_of};
 pub use fields::{Field, FieldType};

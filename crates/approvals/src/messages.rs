@@ -25,7 +25,7 @@ pub(crate) use self::owners::{PERSON, PeopleOwners};
 use crate::definition::Problem;
 
 /// The type of actions whose receiver is the person.
-const EMAIL: &str = "email";
+pub(crate) const EMAIL: &str = "email";
 /// Its setting for receivers.
 const TO: &str = "to";
 /// A receiver with which settings are checked.

@@ -25,7 +25,7 @@ pub(crate) const ENTITY_TYPE: &str = names::APPROVAL_OUTCOME;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OutcomeEvent {
     pub(crate) approval_id: Uuid,
-    outcome: Outcome,
+    pub(crate) outcome: Outcome,
     status: String,
     title: String,
     pub(crate) data: Value,
@@ -40,7 +40,7 @@ pub(crate) struct OutcomeEvent {
     /// The comment of the deciding vote, or the reason for a cancellation.
     reason: Option<String>,
     pub(crate) decided_at: Timestamp,
-    deciding_event_id: EventId,
+    pub(crate) deciding_event_id: EventId,
     /// Names an approved request's deliveries, so that approving it again after a restore repeats their IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     occurrence: Option<Uuid>,

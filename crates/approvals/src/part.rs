@@ -54,6 +54,8 @@ pub struct Surroundings {
     pub open_archive: Option<OpenArchive>,
     /// Addresses whose programs may reconnect the chain's events without a credential, as those on the node's own machine may.
     pub neighbours: Networks,
+    /// Whether the process runs an import, which gets a [`Desk`] as a port although nothing is served.
+    pub is_maintenance: bool,
 }
 
 /// Approvals with their settings.
@@ -243,6 +245,13 @@ impl Part for ApprovalsPart {
         }));
         let carry_over =
             |desk| Some(Arc::new(PeopleCarrier { engine: dependencies.line.store.engine(), desk }) as _);
+        if self.surroundings.is_maintenance && is_enabled {
+            let desk = Desk::new(dependencies.line.clone(), &self.secret(dependencies)?, self.config.clone());
+            if self.has_deliveries {
+                desk.send_by(automation.ports().resolve::<DeliveryHandles>(NAME)?.deliveries.actions());
+            }
+            automation.ports().provide(Arc::new(desk));
+        }
         if !(dependencies.runs_here && is_enabled) {
             // Starting a request needs only the database and the shared secret, so workers and agent hosts can do it.
             let secret = self.configured_secret().filter(|_| is_enabled);

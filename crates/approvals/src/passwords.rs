@@ -12,6 +12,7 @@ use bowline_ves::Hash;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
+use crate::migration::LegacyPassword;
 use crate::record::Method;
 
 const SALT_BYTES: usize = 16;
@@ -49,6 +50,9 @@ impl Passwords {
 
     /// Whether the password fits that hash. Without a hash it takes as long.
     pub(crate) async fn is_right(&self, password: &str, kept: Option<&str>) -> Result<bool, HashError> {
+        if let Some(legacy) = kept.and_then(LegacyPassword::of_stored) {
+            return self.matches_legacy(password, legacy).await;
+        }
         let kept = kept.and_then(|kept| STANDARD_NO_PAD.decode(kept).ok());
         let parts = kept.as_deref().and_then(|kept| kept.split_first_chunk::<SALT_BYTES>());
         let none: (&[u8; SALT_BYTES], &[u8]) = (&[0; SALT_BYTES], &[]);
@@ -56,6 +60,19 @@ impl Passwords {
         let hash = self.derive(password, *salt).await?;
         // Hashes of hashes are compared, so that the time of the comparison tells nothing of the kept one.
         Ok(Sha256::digest(hash) == Sha256::digest(known))
+    }
+
+    /// PBKDF2 alone is faster than any other check, which would reveal the account. So Argon2id runs concurrently with it.
+    async fn matches_legacy(&self, password: &str, legacy: LegacyPassword) -> Result<bool, HashError> {
+        let verify = async {
+            let _permit = self.0.acquire().await.map_err(|error| HashError(error.to_string()))?;
+            let password = Secret::new(password);
+            compute(move || legacy.matches(password.reveal()))
+                .await
+                .map_err(|error| HashError(error.to_string()))
+        };
+        let (is_right, _) = tokio::try_join!(verify, self.derive(password, [0; SALT_BYTES]))?;
+        Ok(is_right)
     }
 
     async fn derive(&self, password: &str, salt: [u8; SALT_BYTES]) -> Result<[u8; HASH_BYTES], HashError> {

@@ -21,6 +21,7 @@ use crate::entity::{Entity, STORE_ID, Workflow, check_intact, is_erased, stream_
 use crate::instance::Instance;
 use crate::messages::News;
 use crate::outcome_event::OutcomeEvent;
+use crate::recording::Recording;
 use crate::tables::{self, Entry, messages};
 
 /// The name of the cursors and the lease.
@@ -80,6 +81,7 @@ impl Approvals {
         let Folded { entries: approvals, mut news, outcomes } =
             self.fold::<Instance>(tenant_id, events, told, unwritten).await?;
         entries.extend(approvals);
+        entries.extend(self.fold::<Recording>(tenant_id, events, None, unwritten).await?.entries);
         let unreported =
             events.iter().filter(|event| told.is_some_and(|told| event.receipt.sequence_number > told));
         news.extend(unreported.filter_map(News::of_person));

@@ -8,23 +8,36 @@ use crate::definition::Problem;
 use crate::people::normalized;
 use crate::record::Roles;
 
-/// Each column's name, followed by its other headings in lower case without spaces and punctuation.
-const COLUMNS: [&[&str]; 9] = [
+/// Each column's name, followed by its other headings in the form of [`heading_key`].
+const COLUMNS: [&[&str]; 8] = [
     &["login", "username", "userprincipalname", "loginname"],
     &["name", "fullname", "displayname", "employeename"],
     &["firstname", "givenname"],
     &["lastname", "surname", "familyname"],
-    &["email", "emailaddress", "workemail", "mail"],
+    &["email", "emailaddress", "workemail", "mail", "primaryemail"],
     &["roles", "role"],
     &["department"],
     &["manager", "managerlogin", "manageremail", "reportsto", "supervisor"],
-    &["active", "isactive", "status", "accountenabled"],
 ];
+const LOGIN: usize = 0;
+const EMAIL: usize = 4;
+
+/// Words in a heading whose value `yes` means that the person may act, and those where it means the opposite.
+const ACTIVE_WORDS: [&str; 3] = ["active", "enabled", "employed"];
+const INACTIVE_WORDS: [&str; 8] =
+    ["inactive", "disabled", "deactivated", "suspended", "terminated", "archived", "blocked", "deleted"];
+/// Words that may accompany those in the heading of a status.
+const SUBJECT_WORDS: [&str; 10] =
+    ["is", "account", "user", "employee", "employment", "worker", "hr", "current", "signin", "new"];
+
+const YES: [&str; 4] = ["true", "yes", "y", "1"];
+const NO: [&str; 4] = ["false", "no", "n", "0"];
 
 /// One person. `None` means that the file lacks the column.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RosterRow {
     pub(crate) number: usize,
+    /// Empty if the row has only an address.
     pub(crate) login: String,
     pub(crate) name: Option<String>,
     pub(crate) email: Option<Option<String>>,
@@ -49,44 +62,128 @@ impl RosterRow {
     }
 }
 
+/// A column that says whether a person may act.
+struct StatusColumn {
+    position: usize,
+    heading: String,
+    /// Whether `yes` means active, as under `Enabled`, and not inactive, as under `Suspended`.
+    yes_is_active: bool,
+    /// Whether an empty cell says nothing. Otherwise it is an error.
+    is_optional: bool,
+}
+
 impl Roster {
     pub(crate) fn parse(bytes: &[u8], rows_max: usize) -> Result<Self, Problem> {
-        let table = Table::parse(bytes, rows_max).map_err(|problem| Problem::new("file", problem))?;
-        let (mut positions, mut ignored_columns) = ([None; COLUMNS.len()], Vec::new());
+        let is_key = |heading: &str| matches!(column_of(&heading_key(heading)), Some(LOGIN | EMAIL));
+        let table =
+            Table::parse_export(bytes, rows_max, is_key).map_err(|problem| Problem::new("file", problem))?;
+        let mut positions = [None; COLUMNS.len()];
+        let mut statuses = Vec::new();
+        let mut ignored_columns = Vec::new();
         for (position, heading) in table.headings.iter().enumerate() {
-            let key: String =
-                heading.to_lowercase().chars().filter(|letter| letter.is_alphanumeric()).collect();
-            match COLUMNS.iter().position(|names| names.contains(&key.as_str())) {
-                Some(column) if positions[column].replace(position).is_some() => {
-                    return Err(Problem::new(
-                        "file",
-                        format!("two columns mean `{}`; remove one", COLUMNS[column][0]),
-                    ));
+            let key = heading_key(heading);
+            let shown: String = heading.chars().take(100).collect();
+            // Google Workspace exports both, and its `Work Email` is a further contact.
+            let is_secondary =
+                key == "workemail" && table.headings.iter().any(|other| is_google_address(other));
+            if let Some(column) = column_of(&key).filter(|_| !is_secondary) {
+                if positions[column].replace(position).is_some() {
+                    let message = format!("two columns mean `{}`; remove one", COLUMNS[column][0]);
+                    return Err(Problem::new("file", message));
                 }
-                None if !heading.is_empty() => ignored_columns.push(heading.chars().take(100).collect()),
-                _ => {}
+            } else if let Some(status) = StatusColumn::new(position, &key, &shown) {
+                statuses.push(status);
+            } else if might_be_status(&key, table.rows.iter().map(|(_, cells)| &cells[position])) {
+                let message =
+                    format!("the column `{shown}` may say who has left; rename it to `active`, or remove it");
+                return Err(Problem::new("file", message));
+            } else if !heading.is_empty() {
+                ignored_columns.push(shown);
             }
         }
-        if positions[0].or(positions[4]).is_none() {
-            return Err(Problem::new("file", "the first row must have the heading `login` or `email`"));
+        if positions[LOGIN].or(positions[EMAIL]).is_none() {
+            return Err(Problem::new("file", "the headings must include `login` or `email`"));
         }
-        let (mut rows, mut problems) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut problems = Vec::new();
         for (number, cells) in &table.rows {
-            let cells = positions.map(|position| position.map(|position| &cells[position]));
-            rows.push(row(*number, cells, &mut problems));
+            let mut row = row(*number, positions.map(|position| position.map(|position| &cells[position])));
+            for status in &statuses {
+                match status.read(&cells[status.position]) {
+                    // If the columns disagree, the one that ends the access counts.
+                    Ok(Some(is_active)) => row.is_active = Some(is_active && row.is_active != Some(false)),
+                    Ok(None) => {}
+                    Err(message) => problems.push(row.problem(&status.heading, message)),
+                }
+            }
+            rows.push(row);
         }
         Ok(Self { rows, ignored_columns, problems })
     }
 }
 
-fn row(number: usize, cells: [Option<&str>; COLUMNS.len()], problems: &mut Vec<Problem>) -> RosterRow {
-    let [login, name, first_name, last_name, email, roles, department, manager, active] = cells;
+impl StatusColumn {
+    fn new(position: usize, key: &str, heading: &str) -> Option<Self> {
+        let mut word = key;
+        while let Some(rest) = SUBJECT_WORDS.iter().find_map(|subject| word.strip_prefix(subject)) {
+            word = rest;
+        }
+        // Microsoft 365 calls it `Block credential`.
+        let is_negative = INACTIVE_WORDS.contains(&word) || matches!(word, "blockcredential" | "blocksignin");
+        let is_positive = ACTIVE_WORDS.contains(&word) || matches!(word, "status" | "activestatus");
+        (is_negative || is_positive).then(|| Self {
+            position,
+            heading: heading.to_owned(),
+            yes_is_active: is_positive,
+            is_optional: is_negative || key.starts_with("new"),
+        })
+    }
+
+    fn read(&self, cell: &str) -> Result<Option<bool>, &'static str> {
+        match cell.to_lowercase().as_str() {
+            "" if self.is_optional => Ok(None),
+            word if YES.contains(&word) => Ok(Some(self.yes_is_active)),
+            word if NO.contains(&word) => Ok(Some(!self.yes_is_active)),
+            word if ACTIVE_WORDS.contains(&word) => Ok(Some(true)),
+            word if INACTIVE_WORDS.contains(&word) => Ok(Some(false)),
+            _ => Err("must be yes, no, true, false, active, inactive, suspended or terminated"),
+        }
+    }
+}
+
+/// A heading in lower case, without spaces, punctuation and Google Workspace's remarks such as `[Required]`.
+fn heading_key(heading: &str) -> String {
+    let name = heading.split('[').find(|part| !part.trim().is_empty()).unwrap_or_default();
+    name.to_lowercase().chars().filter(|letter| letter.is_alphanumeric()).collect()
+}
+
+fn is_google_address(heading: &str) -> bool {
+    heading.eq_ignore_ascii_case("Email Address [Required]")
+}
+
+fn column_of(key: &str) -> Option<usize> {
+    COLUMNS.iter().position(|names| names.contains(&key))
+}
+
+/// Whether ignoring an unknown column could leave someone active who has left: it has the date on which people leave, or
+/// a value such as `Terminated`.
+fn might_be_status<'c>(key: &str, mut cells: impl Iterator<Item = &'c str>) -> bool {
+    const LEAVING: [&str; 7] =
+        ["terminat", "leaver", "leavingdate", "leavedate", "exitdate", "enddate", "lastworkingday"];
+    if LEAVING.iter().any(|part| key.contains(part)) {
+        return cells.any(|cell| !cell.is_empty());
+    }
+    cells.any(|cell| ["terminated", "inactive", "suspended", "deactivated"].contains(&&*cell.to_lowercase()))
+}
+
+fn row(number: usize, cells: [Option<&str>; COLUMNS.len()]) -> RosterRow {
+    let [login, name, first_name, last_name, email, roles, department, manager] = cells;
     let value = |cell: &str| (!cell.is_empty()).then(|| cell.to_owned());
     let full_name = format!("{} {}", first_name.unwrap_or_default(), last_name.unwrap_or_default());
     let role = |role: &str| role.split_whitespace().collect::<Vec<_>>().join("_").to_uppercase();
-    let mut row = RosterRow {
+    RosterRow {
         number,
-        login: normalized(login.or(email).unwrap_or_default()),
+        login: normalized(login.unwrap_or_default()),
         name: name.and_then(value).or_else(|| value(full_name.trim())),
         email: email.map(value),
         roles: roles.map(|cell| {
@@ -95,15 +192,7 @@ fn row(number: usize, cells: [Option<&str>; COLUMNS.len()], problems: &mut Vec<P
         department: department.map(value),
         manager: manager.map(value),
         is_active: None,
-    };
-    match active.map(str::to_lowercase).as_deref() {
-        None => {}
-        Some("true" | "yes" | "y" | "1" | "active") => row.is_active = Some(true),
-        Some("false" | "no" | "n" | "0" | "inactive" | "terminated") => row.is_active = Some(false),
-        Some(_) => problems
-            .push(row.problem("active", "must be yes, no, true, false, active, inactive or terminated")),
     }
-    row
 }
 
 #[cfg(test)]
@@ -112,11 +201,50 @@ mod tests {
 
     #[test]
     fn an_hr_export_gives_the_same_people_as_a_plain_file() {
-        let plain = "login,name,email,roles,active\nann@x.example,Ann Müller,ann@x.example,BUDGET_OWNER|FINANCE,yes\n";
+        let plain = "name,email,roles,active\nAnn Müller,ann@x.example,BUDGET_OWNER|FINANCE,yes\n";
         let export = "\u{feff}First Name;Last Name;Work E-mail;Role;Status;Salary;\r\n\
                       Ann; Müller ;ann@x.example;\"Finance; Budget owner\";Active;1;\r\n;;;;;;\r\n";
         let [plain, export] = [plain, export].map(|text| Roster::parse(text.as_bytes(), 9).unwrap());
         assert_eq!((export.rows, export.ignored_columns), (plain.rows, vec!["Salary".to_owned()]));
+    }
+
+    #[test]
+    fn a_google_workspace_export_is_read() {
+        let export = "Users of x.example\n\nFirst Name [Required],Last Name [Required],Email Address [Required],\
+                      Status [READ ONLY],Work Email,2sv Enrolled [READ ONLY],New Status [UPLOAD ONLY]\n\
+                      Ann,Lee,ann@x.example,Suspended,other@x.example,True,\n";
+        let roster = Roster::parse(export.as_bytes(), 9).unwrap();
+        let expected = RosterRow {
+            number: 4,
+            name: Some("Ann Lee".to_owned()),
+            email: Some(Some("ann@x.example".to_owned())),
+            is_active: Some(false),
+            ..RosterRow::default()
+        };
+        assert_eq!((roster.rows, roster.problems), (vec![expected], Vec::new()));
+    }
+
+    #[test]
+    fn no_status_column_is_ignored() {
+        let parse = |headings: &str, cells: &str| {
+            Roster::parse(format!("login,{headings}\nann,{cells}").as_bytes(), 9)
+        };
+        for (headings, cells, expected) in [
+            ("Enabled", "False", Some(false)),
+            ("accountEnabled", "TRUE", Some(true)),
+            ("Employment Status", "Terminated", Some(false)),
+            ("Is Disabled", "yes", Some(false)),
+            ("Block credential", "False", Some(true)),
+            ("Suspended", "", None),
+            ("Status,Enabled", "Active,no", Some(false)),
+            ("Enabled,Status", "no,Active", Some(false)),
+            ("Marital status,Termination date", "Single,", None),
+        ] {
+            assert_eq!(parse(headings, cells).unwrap().rows[0].is_active, expected, "{headings}");
+        }
+        for (heading, cell) in [("Termination date", "2030-01-31"), ("Lifecycle", "Terminated")] {
+            assert!(parse(heading, cell).unwrap_err().message.contains(heading));
+        }
     }
 
     #[test]

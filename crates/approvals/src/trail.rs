@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::definition::Definition;
+use crate::entity::Entity as _;
 use crate::outcome_event::{self, OutcomeEvent};
 use crate::personnel::PersonRecord;
 use crate::record::{Actor, Method, Publication, Record};
+use crate::recording::{Recording, RecordingEvent};
 use crate::spreadsheet::{self, Delimiter};
 
 /// An audit trail entry.
@@ -73,6 +75,10 @@ impl Line {
             let outcome: OutcomeEvent = parse_foreign(text.as_bytes()).ok()?;
             let told = outcome.description();
             return Some(Self::new(event, outcome.actor, None, told));
+        }
+        if event.envelope.entity_type == Recording::TYPE {
+            let RecordingEvent { actor, step } = parse_foreign(text.as_bytes()).ok()?;
+            return Some(Self::new(event, actor, None, step.description()));
         }
         let Record { actor, on_behalf_of, action, .. } = parse_foreign(text.as_bytes()).ok()?;
         Some(Self::new(event, actor, on_behalf_of.map(|absent| absent.name), action.told(definition)))

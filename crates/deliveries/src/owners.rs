@@ -162,6 +162,12 @@ pub trait JobOwners: fmt::Debug + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// The text to send in place of the job's, if it has a secret for the recipient. Only the worker that makes an attempt
+    /// asks for it, so no route shows it.
+    async fn confidential_event(&self, _job: &NewJob) -> Result<Option<String>, StoreError> {
+        Ok(None)
+    }
+
     /// The event of a job as it was signed, as JSON of an object, which webhooks carry beside its fields; none if there is no
     /// event that an organization signed.
     async fn signed_event(&self, _job: &NewJob) -> Result<Option<String>, StoreError> {

@@ -924,6 +924,7 @@ export interface components {
       concerns?: string[];
       createdAt: string;
       currentState?: components["schemas"]["ApprovalState"] | null;
+      customer?: components["schemas"]["NamedPerson"] | null;
       data: unknown;
       dataHash: string;
       documents: {
@@ -937,6 +938,7 @@ export interface components {
       progress?: string | null;
       proofHash?: string | null;
       reassignedTo: components["schemas"]["NamedPerson"][];
+      recording?: components["schemas"]["ContractRecording"] | null;
       registration?: components["schemas"]["ApprovalRegistration"] | null;
       requester: components["schemas"]["NamedPerson"];
       requireVersion: boolean;
@@ -1163,6 +1165,12 @@ export interface components {
       templateHash: string;
       updatedAt: string;
       workflowId: string;
+    };
+    ContractRecording: {
+      calls: components["schemas"]["RecordedCall"][];
+      problem?: string | null;
+      status: string;
+      workflowId?: string | null;
     };
     CreatedPasskey: {
       passkey: components["schemas"]["PasskeyCredential"];
@@ -1459,6 +1467,7 @@ export interface components {
       name: string;
     };
     NewApproval: {
+      assignedCustomerId?: string | null;
       data?: unknown;
       title: string;
       workflowId: string;
@@ -1561,6 +1570,7 @@ export interface components {
       created: string[];
       deactivated: string[];
       ignoredColumns: string[];
+      invited: string[];
       promoted: string[];
       remaining: number;
       unchanged: number;
@@ -1698,6 +1708,12 @@ export interface components {
       storeId: string;
       tenantId: string;
     };
+    RecordedCall: {
+      entryPoint: string;
+      isConfirmed: boolean;
+      toState?: number | null;
+      transactionHash?: string | null;
+    };
     Refusal: {
       error: components["schemas"]["RefusalReason"];
       success: boolean;
@@ -1712,6 +1728,11 @@ export interface components {
       serverSigningAvailable: boolean;
       settingsPresent: components["schemas"]["PresentSettings"];
       timestamp: string;
+    };
+    Resubmission: {
+      comment?: string | null;
+      data?: unknown;
+      version?: number | null;
     };
     SequencedEvent: {
       agent_key_id: number;
@@ -1826,6 +1847,7 @@ export interface components {
       onChain?: boolean;
       publishedAt: string;
       publishedBy: components["schemas"]["NamedPerson"];
+      recording?: components["schemas"]["ContractRecording"] | null;
       requirePasskey: boolean;
       requireVersion: boolean;
       slaDays: number;
@@ -2690,6 +2712,7 @@ export interface operations {
     parameters: {
       query?: {
         dryRun?: boolean;
+        invite?: boolean;
       };
       path?: never;
     };
@@ -2962,6 +2985,7 @@ export interface operations {
         workflowId?: string;
         createdBy?: string;
         assignedTo?: string;
+        customerId?: string;
         q?: string;
         blocked?: boolean;
         createdFrom?: string;
@@ -3028,6 +3052,7 @@ export interface operations {
         workflowId?: string;
         createdBy?: string;
         assignedTo?: string;
+        customerId?: string;
         q?: string;
         blocked?: boolean;
         createdFrom?: string;
@@ -3056,6 +3081,7 @@ export interface operations {
         workflowId?: string;
         createdBy?: string;
         assignedTo?: string;
+        customerId?: string;
         q?: string;
         blocked?: boolean;
         createdFrom?: string;
@@ -3387,7 +3413,7 @@ export interface operations {
     };
     requestBody: {
       content: {
-        "application/json": components["schemas"]["NewApprovalData"];
+        "application/json": components["schemas"]["Resubmission"];
       };
     };
     responses: {

@@ -127,6 +127,8 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
   };
   const assign = ({ userId }: Values): Outcome =>
     post("approvals/workflow-instances/{id}/assign-approver", { id }, { userId }, who).then(reload);
+  const sendToCustomer = ({ userId }: Values): Outcome =>
+    post("approvals/workflow-instances/{id}/assign-customer", { id }, { userId }, who).then(reload);
   const isNameShared = (name: string) => transitions.filter((one) => one.name === name).length > 1;
   const labelOf = ({ name, stateName }: Transition): string => (isNameShared(name) ? `${name} (${stateName})…` : `${name}…`);
   const offered = needsReview ? [] : transitions.toSorted((one, other) => rankOf(one) - rankOf(other));
@@ -181,6 +183,17 @@ export function Decisions({ who, found, needsReview, hasPasskey, saveEdits, onTa
           />
         )}
       </div>
+      {permissions.assign && permissions.edit && (
+        <Folded summary="Send to a customer">
+          <Loaded load={() => everyone(who)}>
+            {(people) => (
+              <Form actions={{ "Send for confirmation": sendToCustomer }}>
+                <PersonSelect label="Customer" people={people} />
+              </Form>
+            )}
+          </Loaded>
+        </Folded>
+      )}
       {permissions.assign && (
         <Folded summary="Assign a reviewer">
           <Loaded load={() => everyone(who)}>

@@ -14,20 +14,20 @@ import type { Actor } from "./actor";
 
 type ImportReport = Answer<"post", "approvals/users/import">["data"];
 type RowProblem = ApprovalSchema["FieldProblem"];
-type DryRun = { bytes: Blob; report: ImportReport } | { problems: RowProblem[] };
+type DryRun = { bytes: Blob; invite: boolean; report: ImportReport } | { problems: RowProblem[] };
 
 const LOGINS_SHOWN_MAX = 50;
 
-async function send(who: Actor, bytes: Blob, dryRun: boolean): Promise<ImportReport> {
+async function send(who: Actor, bytes: Blob, dryRun: boolean, invite: boolean): Promise<ImportReport> {
   const headers = { ...who.headers, "content-type": "text/csv" };
-  return (await post("approvals/users/import", { dryRun }, bytes, { ...who, headers })).data;
+  return (await post("approvals/users/import", { dryRun, ...(invite && { invite }) }, bytes, { ...who, headers })).data;
 }
 
-async function dryRun(who: Actor, file: File): Promise<DryRun> {
+async function dryRun(who: Actor, file: File, invite: boolean): Promise<DryRun> {
   // The file on disk may change between the preview and the import.
   const bytes = new Blob([await file.arrayBuffer()]);
   try {
-    return { bytes, report: await send(who, bytes, true) };
+    return { bytes, invite, report: await send(who, bytes, true, invite) };
   } catch (error) {
     if (error instanceof ApiError && Array.isArray(error.details) && error.details.length > 0) return { problems: error.details };
     throw error;
@@ -36,6 +36,7 @@ async function dryRun(who: Actor, file: File): Promise<DryRun> {
 
 export function PeopleImport({ who }: { who: Actor }) {
   const [chosen, setChosen] = useState<{ file: File; attempt: number } | undefined>(undefined);
+  const [invite, setInvite] = useState(false);
   const choose = (input: HTMLInputElement): void => {
     const file = input.files?.[0];
     if (file) setChosen({ file, attempt: (chosen?.attempt ?? 0) + 1 });
@@ -53,10 +54,14 @@ export function PeopleImport({ who }: { who: Actor }) {
           <span>CSV file</span>
           <input type="file" accept=".csv,.tsv,.txt,text/csv" onChange={(event) => choose(event.currentTarget)} />
         </label>
+        <label class="checkbox">
+          <input type="checkbox" checked={invite} onChange={(event) => setInvite(event.currentTarget.checked)} />
+          <span>Mail invitations to those who cannot sign in yet</span>
+        </label>
       </form>
       <div aria-live="polite">
         {chosen && (
-          <Loaded key={chosen.attempt} load={() => dryRun(who, chosen.file)}>
+          <Loaded key={`${chosen.attempt} ${invite}`} load={() => dryRun(who, chosen.file, invite)}>
             {(result) =>
               "problems" in result ? <Problems {...result} /> : <Preview who={who} name={chosen.file.name} {...result} />
             }
@@ -85,13 +90,15 @@ function loginsOf(logins: string[]): string {
   return logins.length === 0 ? "none" : `${logins.slice(0, LOGINS_SHOWN_MAX).join(", ")}${more}`;
 }
 
-function Preview({ who, name, bytes, report }: { who: Actor; name: string; bytes: Blob; report: ImportReport }) {
+type PreviewProps = { who: Actor; name: string; bytes: Blob; invite: boolean; report: ImportReport };
+
+function Preview({ who, name, bytes, invite, report }: PreviewProps) {
   const [summary, setSummary] = useState<string | undefined>(undefined);
-  const changes = report.created.length + report.updated.length;
+  const changes = new Set([...report.created, ...report.updated, ...report.invited]).size;
   const run = async (tell: Tell): Promise<void> => {
     const [created, updated] = [new Set<string>(), new Set<string>()];
     for (let remaining = Infinity; remaining > 0; ) {
-      const step = await send(who, bytes, false);
+      const step = await send(who, bytes, false, invite);
       if (step.remaining >= remaining) throw new Error("The import is making no progress. Choose the file again to continue.");
       remaining = step.remaining;
       for (const login of step.created) created.add(login);
@@ -112,6 +119,7 @@ function Preview({ who, name, bytes, report }: { who: Actor; name: string; bytes
           [`To update (${count(report.updated.length)})`]: loginsOf(report.updated),
           "To become administrators": report.promoted.length > 0 && loginsOf(report.promoted),
           "To deactivate": report.deactivated.length > 0 && loginsOf(report.deactivated),
+          "To invite": report.invited.length > 0 && loginsOf(report.invited),
           Unchanged: count(report.unchanged),
           "Ignored columns": report.ignoredColumns.join(", "),
         }}

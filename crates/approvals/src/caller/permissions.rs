@@ -69,7 +69,8 @@ impl Caller {
                 let may_assign = instance.is_requested_by(&self.actor)
                     || self.is_admin()
                     || (self.is_machine() && !instance.is_draft())
-                    || self.is_among(&deciders);
+                    // A customer represents the requester only in a transition.
+                    || (self.is_among(&deciders) && !self.is_customer_of(instance));
                 (may_assign, "the requester, the current approvers and administrators")
             }
             _ => (self.takes_part(instance), "participants of the request"),
@@ -89,6 +90,7 @@ impl Caller {
         to_state: u8,
     ) -> Result<BTreeSet<usize>, Objection> {
         let rules = instance.check_new_vote(&self.actor, voter, to_state)?;
+        self.check_customer_step(instance, voter, to_state, &rules)?;
         if self.is_machine() && bound_call(instance.id, &instance.data).is_some() {
             let is_submission = instance.version == 1
                 && self.actor.name == instance.requester.name

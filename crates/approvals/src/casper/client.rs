@@ -91,6 +91,7 @@ impl Switches {
 struct Endpoint {
     http: Client,
     url: String,
+    access_token: Option<bowline_types::Secret>,
     breaker: CircuitBreaker,
     /// The metrics of its calls and errors.
     counts: (&'static str, &'static str),
@@ -139,6 +140,7 @@ impl Endpoint {
         Ok(Self {
             http: builder.build().map_err(|error| format!("cannot create an HTTP client: {error}"))?,
             url: url.to_owned(),
+            access_token: None,
             breaker: CircuitBreaker::new(
                 format!("casper:{name}"),
                 BreakerPolicy::default(),
@@ -149,7 +151,11 @@ impl Endpoint {
     }
 
     async fn post(&self, method: &str, params: &Value) -> Result<Value, CallError> {
-        let sent = rpc_client::call(self.http.post(&self.url), method, params, ANSWER_BYTES_MAX);
+        let mut request = self.http.post(&self.url);
+        if let Some(token) = &self.access_token {
+            request = request.header(reqwest::header::AUTHORIZATION, token.reveal());
+        }
+        let sent = rpc_client::call(request, method, params, ANSWER_BYTES_MAX);
         let (status, outcome) = sent.await.map_err(lost)?;
         match outcome.ok().filter(|_| !status.is_server_error()) {
             Some(Err(ErrorObject { code, message, data })) => {
@@ -183,7 +189,9 @@ impl Casper {
             .map(|url| Endpoint::new("node", url.reveal(), (NODE_CALLS, NODE_ERRORS), clock));
         Ok(Self(Arc::new(Inner {
             sidecar: Endpoint::new("sidecar", &config.sidecar_url, (SIDECAR_CALLS, SIDECAR_ERRORS), clock)?,
-            node: node.transpose()?,
+            node: node
+                .transpose()?
+                .map(|node| Endpoint { access_token: config.access_token.clone(), ..node }),
             switches: watch::Sender::new(Switches { use_sidecar, sse_enabled }),
             fallbacks: AtomicU64::new(0),
             history: AtomicU64::new(0),

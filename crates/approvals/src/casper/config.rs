@@ -6,6 +6,7 @@ use bowline_types::Secret;
 use casper_types::contracts::ContractHash;
 use casper_types::{PublicKey, SecretKey};
 use reqwest::Url;
+use reqwest::header::HeaderValue;
 use serde::{Deserialize, Serialize};
 
 /// The chain's servers, and the account and contract that register approvals.
@@ -16,6 +17,8 @@ pub struct CasperConfig {
     pub chain_name: Option<String>,
     /// A node's JSON-RPC URL, used when the sidecar fails. It may contain a key, so it is never shown.
     pub node_url: Option<Secret>,
+    /// The value of the `Authorization` header in calls to `node_url`, such as a CSPR.cloud access token.
+    pub access_token: Option<Secret>,
     /// The sidecar's JSON-RPC URL, which is tried first.
     pub sidecar_url: String,
     /// The address of the sidecar's event stream.
@@ -30,8 +33,10 @@ pub struct CasperConfig {
     pub contract: Option<String>,
     /// The key of the account that pays for registrations, as PEM.
     pub secret_key: Option<Secret>,
-    /// The maximum price of one registration, in motes.
+    /// The maximum price of one deploy, in motes.
     pub payment_motes: u64,
+    /// Whether to also record submitted requests that end rejected, expired or cancelled.
+    pub record_unapproved: bool,
 }
 
 impl Default for CasperConfig {
@@ -39,6 +44,7 @@ impl Default for CasperConfig {
         Self {
             chain_name: None,
             node_url: None,
+            access_token: None,
             sidecar_url: "http://localhost:7777/rpc".to_owned(),
             sidecar_sse_url: "http://localhost:19999/events".to_owned(),
             use_sidecar: true,
@@ -47,6 +53,7 @@ impl Default for CasperConfig {
             contract: None,
             secret_key: None,
             payment_motes: 5_000_000_000,
+            record_unapproved: false,
         }
     }
 }
@@ -79,6 +86,9 @@ impl CasperConfig {
         for (name, _) in addresses.iter().filter(|(_, text)| text.is_some_and(|text| !is_address(text))) {
             problems
                 .push(format!("approvals.casper.{name} must be a URL that begins with http:// or https://"));
+        }
+        if self.access_token.as_ref().is_some_and(|token| HeaderValue::from_str(token.reveal()).is_err()) {
+            problems.push("approvals.casper.access_token is not a valid HTTP header value".to_owned());
         }
         if self.contract.as_deref().is_some_and(|text| contract_of(text).is_none()) {
             problems.push("approvals.casper.contract is invalid: expected a 32-byte hash in hex".to_owned());

@@ -37,7 +37,7 @@ pub(crate) struct ContractRecord {
     pub(crate) template_hash: String,
     /// The approval's fingerprint.
     pub(crate) data_hash: String,
-    /// The state in the contract; always 0 for registrations.
+    /// The state: 0 draft, 1 pending review, 10 approved, 11 rejected, 20 escalated or 30 cancelled. A template stays at 0.
     pub(crate) state: u8,
     /// The account that paid.
     pub(crate) creator: String,

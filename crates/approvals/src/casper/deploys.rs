@@ -8,17 +8,15 @@ use bowline_ves::Hash;
 use casper_types::bytesrepr::{Bytes, FromBytes as _, ToBytes as _};
 use casper_types::contracts::ContractHash;
 use casper_types::{
-    CLValue, Deploy, DeployHash, DeployHeader, Digest, ExecutableDeployItem, PublicKey, RuntimeArgs,
-    SecretKey, TimeDiff,
+    CLValue, Deploy, DeployHash, DeployHeader, Digest, ExecutableDeployItem, PublicKey, SecretKey, TimeDiff,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::calls::ContractCall;
 use super::config::{CasperConfig, contract_of};
 
-/// The contract's function that registers something.
-const ENTRY_POINT: &str = "create_workflow";
 /// Characters that are kept of an execution's error: the event that contains it must fit on the line.
 const PROBLEM_CHARS_MAX: usize = 1_000;
 /// Seconds in which a block must take a deploy.
@@ -63,23 +61,23 @@ impl Registrar {
         Timestamp::from_micros(made_at.micros().saturating_add(i64::from(TTL_SECS) * 1_000_000))
     }
 
-    /// The deploy that registers a fingerprint under its workflow's hash.
+    /// The deploy that makes a call, for the record with that number if the call needs one.
     ///
     /// # Errors
     /// A value has no bytes as the chain has them.
     pub(crate) fn deploy(
         &self,
-        workflow: &Hash,
-        fingerprint: &Hash,
+        call: &ContractCall,
+        number: Option<&str>,
         made_at: Timestamp,
     ) -> Result<Deploy, String> {
-        let mut args = RuntimeArgs::new();
-        for (name, hash) in [("template_hash", workflow), ("data_hash", fingerprint)] {
-            args.insert(name, *hash.as_bytes()).map_err(|error| error.to_string())?;
-        }
+        let args = call.arguments(number)?;
         let payment = ExecutableDeployItem::new_standard_payment(self.payment_motes);
-        let session =
-            ExecutableDeployItem::new_stored_contract_by_hash(self.contract, ENTRY_POINT.to_owned(), args);
+        let session = ExecutableDeployItem::new_stored_contract_by_hash(
+            self.contract,
+            call.entry_point().to_owned(),
+            args,
+        );
         let mut body = payment.to_bytes().map_err(|error| error.to_string())?;
         body.extend(session.to_bytes().map_err(|error| error.to_string())?);
         let header = DeployHeader::new(
@@ -127,15 +125,11 @@ struct Effect {
     kind: Value,
 }
 
-/// Reads an execution's result, of a deploy that registered that fingerprint.
+/// Reads the execution result of a deploy that made that call.
 ///
 /// # Errors
 /// It is no such result.
-pub(crate) fn executed(
-    result: &str,
-    workflow: &Hash,
-    fingerprint: &Hash,
-) -> Result<Executed, serde_json::Error> {
+pub(crate) fn executed(result: &str, call: &ContractCall) -> Result<Executed, serde_json::Error> {
     if json_tree_bytes(result.as_bytes()) > JSON_TREE_BYTES_MAX {
         return Err(serde::de::Error::custom("it has too many values"));
     }
@@ -146,7 +140,10 @@ pub(crate) fn executed(
         }
         ExecutionResult::Version1(OfFirstProtocol::Success(_)) => Executed::Done { number: None },
         ExecutionResult::Version2(OfSecondProtocol { effects, .. }) => {
-            let registered = [workflow.as_bytes().as_slice(), fingerprint.as_bytes()].concat();
+            let ContractCall::CreateWorkflow { template_hash, data_hash } = call else {
+                return Ok(Executed::Done { number: None });
+            };
+            let registered = [template_hash.as_bytes().as_slice(), data_hash.as_bytes()].concat();
             let written = effects.iter().filter_map(|effect| {
                 hex::decode(effect.kind.pointer("/Write/CLValue/bytes")?.as_str()?).ok()
             });

@@ -3,6 +3,7 @@
 //! [`Casper`] calls methods and receives events; [`Registrar`] signs deploys and reads their results. Nothing here knows an
 //! approval's rules, and only a result from the chain counts as an outcome.
 
+mod calls;
 mod client;
 mod config;
 mod contract;
@@ -11,6 +12,7 @@ mod events;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use calls::{ContractCall, ContractState};
 pub(crate) use client::{CallError, Casper, Switches};
 pub use config::CasperConfig;
 pub(crate) use contract::ContractRecord;

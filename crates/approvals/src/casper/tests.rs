@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::{CallError, Casper, CasperConfig, Executed, Heard, Registrar, executed, hash_of};
+use super::{CallError, Casper, CasperConfig, ContractCall, Executed, Heard, Registrar, executed, hash_of};
 
 /// An Ed25519 key whose seed is 32 times 7.
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\n\
@@ -102,7 +102,9 @@ fn chain(sidecar: &Server, node: &Server) -> Casper {
 fn deploy(seconds: i64) -> Deploy {
     let registrar = Registrar::new(&settings()).unwrap();
     let made_at = Timestamp::from_micros(seconds * 1_000_000);
-    registrar.deploy(&Hash::new([1; 32]), &Hash::new([2; 32]), made_at).unwrap()
+    let call =
+        ContractCall::CreateWorkflow { template_hash: Hash::new([1; 32]), data_hash: Hash::new([2; 32]) };
+    registrar.deploy(&call, None, made_at).unwrap()
 }
 
 #[tokio::test]
@@ -193,7 +195,8 @@ fn a_deploy_is_valid_and_the_same_whoever_makes_it() {
 
 #[test]
 fn a_result_means_what_the_deploy_itself_wrote() {
-    let (workflow, fingerprint) = (Hash::new([1; 32]), Hash::new([2; 32]));
+    let call =
+        ContractCall::CreateWorkflow { template_hash: Hash::new([1; 32]), data_hash: Hash::new([2; 32]) };
     let item = |key: &str, fingerprint: u8| {
         let value = [&[9; 4][..], &[1; 32], &[fingerprint; 32], &[0; 9]].concat();
         let value = CLValue::from_components(CLType::Any, value);
@@ -205,7 +208,7 @@ fn a_result_means_what_the_deploy_itself_wrote() {
     };
     let read = |effects: serde_json::Value, problem: Option<&str>| {
         let result = json!({ "Version2": { "error_message": problem, "effects": effects, "cost": "1" } });
-        executed(&result.to_string(), &workflow, &fingerprint).unwrap()
+        executed(&result.to_string(), &call).unwrap()
     };
     // Another approval's item, and one whose key is no number, are passed over.
     let effects = json!([{ "key": "x", "kind": "Identity" }, item("16", 3), item("total", 2), item("17", 2)]);
@@ -215,7 +218,7 @@ fn a_result_means_what_the_deploy_itself_wrote() {
     assert_eq!(read(effects, Some("User error: 3")), refused);
     let long = Executed::Failed { problem: "x".repeat(1_000) };
     assert_eq!(read(json!([]), Some(&"x".repeat(1 << 20))), long);
-    assert!(executed(r#"{"Version3":{}}"#, &workflow, &fingerprint).is_err());
+    assert!(executed(r#"{"Version3":{}}"#, &call).is_err());
 }
 
 #[test]

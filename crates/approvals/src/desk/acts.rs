@@ -9,6 +9,7 @@ use uuid::{Uuid, Version};
 
 use super::{Desk, HISTORY_BYTES_MAX, RACES_MAX, Statement, Written, busy, payload};
 use crate::caller::{Caller, Signer};
+use crate::customer;
 use crate::definition::{Outcome, Problem, problem_of_name};
 use crate::entity::{APPROVAL, Workflow, stream_of};
 use crate::instance::{ASSIGNEES_MAX, EventPosition, Instance, Voter};
@@ -82,9 +83,10 @@ impl Desk {
         }
         let (id, first_basis) = (instance.id, basis(caller, &instance, &action));
         for attempt in 0..RACES_MAX {
-            let record = caller.record(&instance, action.clone());
+            let voter = self.with_customer_rights(caller, &instance).await?;
+            let record = voter.record(&instance, action.clone());
             let record = record.and_then(|record| instance.judge(&record).map(|()| record));
-            let record = record.map_err(|objection| caller.objected(&objection, &instance))?;
+            let record = record.map_err(|objection| voter.objected(&objection, &instance))?;
             if attempt > 0 && basis(caller, &instance, &action) != first_basis {
                 return Err(version_conflict(caller, &instance));
             }
@@ -123,7 +125,7 @@ impl Desk {
             && envelope.base_version == Some(record.seen.version)
             && record.actor == caller.actor
             && record.is_wholly_countersigned(envelope.payload.text())
-            && record.on_behalf_of.as_ref().is_none_or(|absent| is_shared && caller.absent.contains(absent));
+            && (is_shared || record.on_behalf_of.is_none());
         let differs = || Refusal::field("event", "differs from the event that the node provided for signing");
         // Name-based ids belong to deadlines and outcomes, which a person could suppress by using the id first.
         if !is_the_callers || envelope.event_id.uuid().get_version() == Some(Version::Sha1) {
@@ -151,8 +153,12 @@ impl Desk {
             return begun(id, &record, &written.ok_or_else(busy)?);
         }
         let instance = self.instance_at(caller, id, None).await?;
+        let voter = self.with_customer_rights(caller, &instance).await?;
+        if record.on_behalf_of.as_ref().is_some_and(|absent| !voter.absent.contains(absent)) {
+            return Err(differs());
+        }
         if record.is_legacy()
-            || record.affiliation != caller.affiliation(record.principal(), &instance.definition)
+            || record.affiliation != voter.affiliation(record.principal(), &instance.definition)
         {
             return Err(caller.objected(&Objection::Stale, &instance));
         }
@@ -186,12 +192,19 @@ impl Desk {
                 return Err(Refusal::new(409, "CAUSE_RETRACTED", message));
             }
         }
+        if let Action::Assign { person, name } = &record.action
+            && customer::own_name(name).is_some()
+        {
+            Box::pin(self.admit_customer(caller, instance, *person)).await?;
+        }
         self.admit_passkey(caller, instance, record)?;
         Box::pin(self.require_distinct_voter(caller.tenant_id, instance, record)).await?;
         check_against(instance, &record.action)?;
         require_room(caller, instance, &record.action, bytes)?;
         self.require_step_support(instance, record).await?;
-        self.require_same_access(caller, record.on_behalf_of.as_ref()).await?;
+        // A customer represents the requester through the assignment, and not through a delegation.
+        let delegator = if caller.is_customer_of(instance) { None } else { record.on_behalf_of.as_ref() };
+        self.require_same_access(caller, delegator).await?;
         if self.is_overdue(instance) {
             return Err(caller.objected(&Objection::Stale, instance));
         }
@@ -245,7 +258,9 @@ impl Desk {
                     false => Err(Refusal::not_found("document")),
                 }
             }
-            Action::Assign { person, name } => self.check_person(caller, *person, name).await,
+            Action::Assign { person, name } => {
+                self.check_person(caller, *person, customer::own_name(name).unwrap_or(name)).await
+            }
             Action::Reassign { approvers, .. } => {
                 for person in approvers {
                     self.check_person(caller, person.id, &person.name).await?;

@@ -41,12 +41,16 @@ impl Desk {
             .as_deref()
             .map(Mailbox::of)
             .map(|new| Mailbox { about: topics.unwrap_or(new.about), ..new });
+        // An open invitation may have been mailed to the previous address.
+        if person.email.is_some() {
+            person.invitation = None;
+        }
         person.email = email;
         Ok(true)
     }
 
     /// With its first address, an organization sends through the node's mail server. It can replace or remove that sender later.
-    async fn set_default_sender(&self, tenant_id: TenantId) -> Result<(), Refusal> {
+    pub(super) async fn set_default_sender(&self, tenant_id: TenantId) -> Result<(), Refusal> {
         let rules = self.action_rules()?;
         if !rules.has_mail_server()
             || self.sender(tenant_id).await?.is_some()
@@ -62,7 +66,7 @@ impl Desk {
     }
 
     /// For an organization without a sender: whether an administrator has ever changed it, and therefore removed it.
-    async fn has_removed_sender(&self, tenant_id: TenantId) -> Result<bool, Refusal> {
+    pub(super) async fn has_removed_sender(&self, tenant_id: TenantId) -> Result<bool, Refusal> {
         let mut next = Some(1);
         while let Some(from) = next {
             let mut query = bowline_store::ReadQuery::from(stream_of(tenant_id), from, 1);

@@ -7,10 +7,11 @@ use bowline_store::StoreError;
 use bowline_store::features::{self, Feature};
 
 use super::Desk;
+use crate::customer;
 use crate::definition::Definition;
 use crate::instance::Instance;
 use crate::people::Person;
-use crate::record::Record;
+use crate::record::{Action, Record};
 
 impl Desk {
     pub(super) async fn require_workflow_support(&self, definition: &Definition) -> Result<(), StoreError> {
@@ -37,12 +38,18 @@ impl Desk {
         if record.action.needs_format_3() {
             features::require(&self.0.engine, Feature::APPROVAL_SEATS).await?;
         }
+        if matches!(&record.action, Action::Assign { name, .. } if customer::own_name(name).is_some()) {
+            features::require(&self.0.engine, Feature::APPROVAL_CUSTOMERS).await?;
+        }
         self.require_extensions(instance.is_extended_by(record)).await
     }
 
     pub(super) async fn require_person_support(&self, person: &Person) -> Result<(), StoreError> {
         let is_extended =
             person.scheduled_delegate.is_some() || person.manager_id.is_some() || person.department.is_some();
+        if person.origin.is_some() {
+            features::require(&self.0.engine, Feature::IMPORTED_HISTORY).await?;
+        }
         self.require_passkeys(!person.passkeys.is_unused()).await?;
         self.require_extensions(is_extended).await
     }

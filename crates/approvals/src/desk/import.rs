@@ -3,15 +3,18 @@
 //! An invalid file changes nothing, and people whom it does not list are left alone. A request stops after a time limit; the
 //! same file then continues it, because only differences are written.
 
+mod matching;
+
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bowline_runtime::compute;
-use bowline_types::AgentId;
+use bowline_types::{AgentId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use self::matching::KnownPeople;
 use super::Desk;
 use super::people::{PEOPLE_MAX, problem_of_login};
 use crate::caller::Caller;
@@ -22,6 +25,7 @@ use crate::people::{
 use crate::refusal::Refusal;
 use crate::roster::{Roster, RosterRow};
 use crate::tables::{self, parse};
+use crate::wallet::wallet_key;
 
 const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 const PROBLEMS_MAX: usize = 100;
@@ -38,6 +42,10 @@ pub struct PeopleImport {
     pub promoted: Vec<String>,
     /// Those of `updated` who are deactivated.
     pub deactivated: Vec<String>,
+    /// The logins of the people who are sent an invitation.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub invited: Vec<String>,
     /// The number of other rows, including those of inactive people who were never added.
     pub unchanged: usize,
     /// The headings that have no meaning.
@@ -46,11 +54,21 @@ pub struct PeopleImport {
     pub remaining: usize,
 }
 
-/// A row that differs from the stored person.
+/// How a file is imported.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ImportOptions {
+    /// Only validate the file, and report what would change.
+    pub is_dry_run: bool,
+    /// Mail an invitation to each listed person who has an address and no way to sign in.
+    pub invites: bool,
+}
+
+/// A row that differs from the stored person, or whose person is invited.
 struct Change {
     row: RosterRow,
     stored: Option<Person>,
     has_new_profile: bool,
+    is_invited: bool,
     /// The new manager, if that changes.
     manager: Option<Option<PersonRef>>,
 }
@@ -81,14 +99,30 @@ impl Desk {
         file: Vec<u8>,
         is_dry_run: bool,
     ) -> Result<PeopleImport, Refusal> {
+        self.import_people_with(by, file, ImportOptions { is_dry_run, invites: false }).await
+    }
+
+    /// Like [`Self::import_people`], and can also invite them.
+    ///
+    /// # Errors
+    /// Also `NO_SENDER`, if invitations cannot be mailed.
+    pub async fn import_people_with(
+        &self,
+        by: &Caller,
+        file: Vec<u8>,
+        ImportOptions { is_dry_run, invites }: ImportOptions,
+    ) -> Result<PeopleImport, Refusal> {
         by.require_admin()?;
+        if invites {
+            self.require_invitation_mail(by.tenant_id).await?;
+        }
         let stored = tables::people(&self.0.engine, by.tenant_id, String::new(), u32::MAX as usize).await?;
         let (desk, caller) = (self.clone(), by.clone());
         let planned = compute(move || {
             let people = stored.iter().map(|row| parse(row)).collect::<Result<Vec<Person>, _>>()?;
             let roster = Roster::parse(&file, 5 * PEOPLE_MAX as usize)
                 .map_err(|problem| Refusal::invalid(&[problem]))?;
-            desk.plan_import(&caller, roster, &people)
+            desk.plan_import(&caller, roster, &people, invites)
         });
         let (mut report, changes) =
             planned.await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))??;
@@ -103,17 +137,11 @@ impl Desk {
         by: &Caller,
         roster: Roster,
         people: &[Person],
+        invites: bool,
     ) -> Result<(PeopleImport, Vec<Change>), Refusal> {
         let Roster { rows, ignored_columns, mut problems } = roster;
-        // A login that its owner gave up for OpenID may have been reused, and then means its new owner.
-        let logins = people
-            .iter()
-            .map(|person| (person.sort_key(), person))
-            .chain(people.iter().map(|person| (&*person.login, person)));
-        let known: HashMap<_, _> = logins.map(|(login, person)| (lookalike_key(login), person)).collect();
+        let rows = KnownPeople::new(people).match_rows(rows, &mut problems);
         let mut seen = HashMap::new();
-        let rows: Vec<_> =
-            rows.into_iter().map(|row| (known.get(&lookalike_key(&row.login)).copied(), row)).collect();
         let directory = Directory::after(people, &rows);
         let (mut report, mut changes) =
             (PeopleImport { ignored_columns, ..PeopleImport::default() }, Vec::new());
@@ -139,15 +167,18 @@ impl Desk {
             if row.is_active == Some(false) && stored.is_some_and(|person| person.is_active) {
                 report.deactivated.push(row.login.clone());
             }
+            let is_invited = invites && needs_invitation(&row, stored, self.now());
+            if is_invited {
+                report.invited.push(row.login.clone());
+            }
             match stored {
                 None => report.created.push(row.login.clone()),
                 Some(_) if has_new_profile || manager.is_some() => report.updated.push(row.login.clone()),
-                Some(_) => {
-                    report.unchanged += 1;
-                    continue;
-                }
+                Some(_) => report.unchanged += 1,
             }
-            changes.push(Change { row, stored: stored.cloned(), has_new_profile, manager });
+            if has_new_profile || manager.is_some() || is_invited {
+                changes.push(Change { row, stored: stored.cloned(), has_new_profile, is_invited, manager });
+            }
         }
         if (people.len() + report.created.len()) as u64 > PEOPLE_MAX {
             problems.push(Problem::new("file", format!("an organization can have {PEOPLE_MAX} people")));
@@ -231,6 +262,15 @@ impl Desk {
             self.change_affiliated_person(by, id, PersonChange::default(), change, None).await?;
             remaining -= 1;
             if Instant::now() >= deadline {
+                return Ok(remaining);
+            }
+        }
+        // Sending an invitation changes its person's row, so it must not race with the writes above.
+        for Change { row, stored, .. } in changes.iter().filter(|change| change.is_invited) {
+            let id = id_of(&PersonRef::of(stored.as_ref(), row))?;
+            Box::pin(self.mail_invitation(by, id)).await?;
+            remaining -= 1;
+            if Instant::now() >= deadline {
                 break;
             }
         }
@@ -240,7 +280,7 @@ impl Desk {
 
 impl Change {
     fn write_count(&self) -> usize {
-        usize::from(self.has_new_profile) + usize::from(self.manager.is_some())
+        usize::from(self.has_new_profile) + usize::from(self.manager.is_some()) + usize::from(self.is_invited)
     }
 }
 
@@ -306,6 +346,17 @@ impl Directory {
             )),
         }
     }
+}
+
+fn needs_invitation(row: &RosterRow, stored: Option<&Person>, now: Timestamp) -> bool {
+    let Some(person) = stored else {
+        return matches!(row.email, Some(Some(_))) && wallet_key(&row.login).is_err();
+    };
+    let has_address = match &row.email {
+        Some(email) if *email != person.email => email.is_some(),
+        _ => person.mailbox.is_some(),
+    };
+    has_address && row.is_active.unwrap_or(person.is_active) && person.needs_invitation(now)
 }
 
 fn differs(row: &RosterRow, person: &Person) -> bool {

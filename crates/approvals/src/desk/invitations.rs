@@ -1,26 +1,42 @@
 //! Invitations: a new person chooses a password that the administrator never knows.
 //!
-//! An invitation is for one person and works once. It also replaces a forgotten password.
+//! An invitation is for one person and works once. It also replaces a forgotten password. Any API key can read delivery jobs, so
+//! the job of a mailed invitation has no token: the worker that sends it creates one, of which only the hash is stored.
 
 use std::net::IpAddr;
 
-use bowline_store::StoreError;
+use bowline_deliveries::JobOwner;
+use bowline_deliveries::tables::NewJob;
+use bowline_store::{Engine, StoreError};
 use bowline_types::{AgentId, Secret, TenantId, Timestamp};
+use bowline_ves::Hash;
+use serde_json::json;
+use uuid::Uuid;
 
 use super::passkeys::{owner_of, user_handle};
-use super::{Desk, SignedIn};
+use super::{Desk, SignedIn, payload};
 use crate::caller::Caller;
-use crate::passwords::{hash_of_token, random_text};
+use crate::entity::stream_of;
+use crate::messages::{EMAIL, PERSON};
+use crate::passwords::{HashError, hash_of_token, random_text};
 use crate::people::{Invitation, Person, problems};
 use crate::personnel::{Deed, PersonRecord};
 use crate::record::Method;
 use crate::refusal::Refusal;
+use crate::tables::people::PersonRow;
+use crate::tables::{self, parse};
 
 /// The prefix of invitations; the person's id and a secret follow.
 const PREFIX: &str = "bwi_";
 /// How long one is good.
 const DAYS: i64 = 7;
 const DAY_MICROS: i64 = 86_400_000_000;
+/// Stands for the token in the text of a job.
+const TOKEN_PLACEHOLDER: &str = "SHOWN_ONLY_TO_THE_RECIPIENT";
+/// The stored hash until a worker creates the token.
+const UNSENT: Hash = Hash::ZERO;
+/// After this time, an import replaces an invitation that no worker has tried to send.
+const UNSENT_MICROS_MAX: i64 = 3_600_000_000;
 
 /// The person in an invitation.
 pub(super) fn invited(token: &str) -> Option<(TenantId, AgentId)> {
@@ -28,7 +44,62 @@ pub(super) fn invited(token: &str) -> Option<(TenantId, AgentId)> {
     owner_of(person)
 }
 
+fn new_token(tenant_id: TenantId, id: AgentId) -> Result<String, HashError> {
+    Ok(format!("{PREFIX}{}.{}", user_handle(tenant_id, id), random_text()?))
+}
+
+/// The job that mails an invitation. A later invitation ends at another time, so an older job cannot renew it.
+fn job_id(person: AgentId, invitation: Invitation) -> Uuid {
+    Uuid::new_v5(&person.uuid(), format!("invitation/{}", invitation.until.micros()).as_bytes())
+}
+
+/// Creates the token of the invitation that a job mails, and returns the job's message with it. `None` for any other job.
+pub(crate) async fn issue_mailed_invitation(
+    engine: &Engine,
+    job: &NewJob,
+) -> Result<Option<String>, StoreError> {
+    if job.action_type != EMAIL || !job.event.contains(TOKEN_PLACEHOLDER) {
+        return Ok(None);
+    }
+    let id = AgentId::new(job.owner.id);
+    let Some(previous_json) = tables::person(engine, job.tenant_id, id).await? else { return Ok(None) };
+    let mut person: Person = parse(&previous_json)?;
+    let Some(invitation) = person.invitation.filter(|open| job_id(id, *open) == job.job_id) else {
+        return Ok(None);
+    };
+    let token = new_token(job.tenant_id, id).map_err(|error| StoreError::Internal(error.to_string()))?;
+    person.invitation = Some(Invitation { token: hash_of_token(&token), ..invitation });
+    let row = PersonRow {
+        tenant_id: job.tenant_id,
+        id,
+        login: person.login.clone(),
+        delegate_id: person.delegation().map(|delegate| delegate.id),
+        json: payload(&person),
+        previous_json: Some(previous_json),
+        ends_sessions: false,
+    };
+    if !tables::people::save(engine, None, row).await? {
+        return Err(StoreError::Unavailable(format!("person {id} changed while their invitation was sent")));
+    }
+    // Only the link: the person's name is in the text too.
+    let link = |token: &str| format!("#/accept?invitation={token}");
+    Ok(Some(job.event.replace(&link(TOKEN_PLACEHOLDER), &link(&token))))
+}
+
 impl Person {
+    /// Whether the person has no way to sign in, and no open invitation.
+    pub(super) fn needs_invitation(&self, now: Timestamp) -> bool {
+        let is_open = |invitation: Invitation| {
+            let age = now.micros() - (invitation.until.micros() - DAYS * DAY_MICROS);
+            invitation.until > now && (invitation.token != UNSENT || age < UNSENT_MICROS_MAX)
+        };
+        self.password.is_none()
+            && self.original_login.is_none()
+            && !self.has_wallet()
+            && self.passkeys.is_unused()
+            && !self.invitation.is_some_and(is_open)
+    }
+
     /// Whether an invitation is the person's last one, and not too old.
     pub(super) fn is_invited_by(&self, token: &str, now: Timestamp) -> bool {
         let hash = hash_of_token(token);
@@ -50,11 +121,69 @@ impl Desk {
             return Err(Refusal::not_found("person"));
         }
         let until = Timestamp::from_micros(self.now().micros().saturating_add(DAYS * DAY_MICROS));
-        let token = format!("{PREFIX}{}.{}", user_handle(by.tenant_id, id), random_text()?);
+        let token = new_token(by.tenant_id, id)?;
         person.invitation = Some(Invitation { token: hash_of_token(&token), until });
         lock.save(&person, Some(PersonRecord::new(&by.actor, person.named(), Deed::Invited { until })))
             .await?;
         Ok((Secret::new(token), until))
+    }
+
+    /// Returns the console's address, unless the organization cannot mail invitations. A chat channel would show them to
+    /// all of its members.
+    pub(super) async fn require_invitation_mail(&self, tenant_id: TenantId) -> Result<String, Refusal> {
+        let sends_mail = match self.sender(tenant_id).await? {
+            Some(sender) => sender.action_type == EMAIL,
+            None => self.action_rules()?.has_mail_server() && !self.has_removed_sender(tenant_id).await?,
+        };
+        match self.0.config.console_url() {
+            Some(console_url) if sends_mail => Ok(console_url),
+            _ => Err(no_invitation_mail()),
+        }
+    }
+
+    /// Invites a person by mail, unless they can sign in or have an open invitation by now.
+    pub(super) async fn mail_invitation(&self, by: &Caller, id: AgentId) -> Result<(), Refusal> {
+        let tenant_id = by.tenant_id;
+        let console_url = self.require_invitation_mail(tenant_id).await?;
+        let mut lock = self.lock_people_as(by).await?;
+        let mut person = lock.load(id).await?;
+        let Some(mailbox) = person.mailbox.clone() else { return Ok(()) };
+        if !person.is_active || !person.needs_invitation(self.now()) {
+            return Ok(());
+        }
+        self.set_default_sender(tenant_id).await?;
+        let action = self.sender(tenant_id).await?.ok_or_else(no_invitation_mail)?.action_to(&mailbox.email);
+        let until = Timestamp::from_micros(self.now().micros().saturating_add(DAYS * DAY_MICROS));
+        let invitation = Invitation { token: UNSENT, until };
+        let record = PersonRecord::new(&by.actor, person.named(), Deed::Invited { until });
+        let (event_id, sequence_number) = self.append_person_event(tenant_id, record).await?;
+        person.invitation = Some(invitation);
+        lock.save(&person, None).await?;
+        let link = format!("{console_url}#/accept?invitation={TOKEN_PLACEHOLDER}");
+        let text = format!(
+            "{},\n\nYou have been invited to request and decide approvals. Your login is {}. Choose your password here:\n\n\
+             {link}\n\nThe link works once, within {DAYS} days.\n",
+            person.name, person.login
+        );
+        let message = json!({
+            "to": mailbox.email, "name": person.name, "subject": "Your invitation to approvals", "text": text,
+            "count": 0, "approvals": [], "link": link,
+        });
+        let job_id = job_id(id, invitation);
+        let job = NewJob {
+            job_id,
+            tenant_id,
+            owner: JobOwner { kind: PERSON, id: id.uuid() },
+            action_id: action.action_id,
+            action_type: action.action_type,
+            priority: 0,
+            stream: stream_of(tenant_id),
+            sequence_number,
+            event_id,
+            occurrence: job_id,
+            event: message.to_string().into(),
+        };
+        Ok(self.write_digests(None, Vec::new(), None, Some(job)).await?)
     }
 
     /// The person of an invitation of that organization, while it is good.
@@ -95,6 +224,14 @@ impl Desk {
         Self::save_own_password(lock, &who, &mut person, hash).await?;
         self.open_session(tenant_id, person, Method::Password).await
     }
+}
+
+fn no_invitation_mail() -> Refusal {
+    Refusal::new(
+        409,
+        "NO_SENDER",
+        "mailing invitations needs `approvals.public_url` and a sender of the type `email`",
+    )
 }
 
 #[cfg(test)]

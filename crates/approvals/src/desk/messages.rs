@@ -377,7 +377,7 @@ impl Desk {
     }
 
     /// Writes digests, deletes the news in them, and adds the job of a message, all in one transaction.
-    async fn write_digests(
+    pub(super) async fn write_digests(
         &self,
         lease: Option<&Lease>,
         rows: Vec<DigestRow>,

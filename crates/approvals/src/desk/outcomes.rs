@@ -25,6 +25,9 @@ impl Desk {
         mut outcomes: Vec<OutcomeEvent>,
     ) -> Result<(), StoreError> {
         outcomes.sort_by_key(|outcome| outcome.decided_at);
+        Box::pin(self.plan_unapproved(tenant_id, &outcomes))
+            .await
+            .map_err(|error| failed(error.message()))?;
         for batch in outcomes.chunks(BATCH_EVENTS_MAX) {
             self.announce_batch(tenant_id, batch).await?;
         }

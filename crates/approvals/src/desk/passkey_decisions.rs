@@ -113,8 +113,9 @@ impl Desk {
     ) -> Result<(Instance, Record), Refusal> {
         self.check(caller, &action).await?;
         let instance = self.instance_at(caller, id, version).await?;
+        let voter = self.with_customer_rights(caller, &instance).await?;
         let record =
-            caller.record(&instance, action).map_err(|objection| caller.objected(&objection, &instance))?;
+            voter.record(&instance, action).map_err(|objection| voter.objected(&objection, &instance))?;
         require_version(&instance, &record, version)?;
         Ok((instance, record))
     }

@@ -51,6 +51,15 @@ impl Desk {
         tenant_id: TenantId,
         record: PersonRecord,
     ) -> Result<(), Refusal> {
+        self.append_person_event(tenant_id, record).await.map(drop)
+    }
+
+    /// Returns the event's ID and number.
+    pub(super) async fn append_person_event(
+        &self,
+        tenant_id: TenantId,
+        record: PersonRecord,
+    ) -> Result<(EventId, u64), Refusal> {
         let node = self.node(tenant_id, Method::Node, "the node".to_owned(), Roles::new());
         let event_type = record.deed.event_type();
         let statement = Statement {
@@ -60,9 +69,10 @@ impl Desk {
             payload: payload(&record),
             base_version: None,
         };
-        self.write(&node, EventId::random(), statement).await?.ok_or_else(busy)?;
+        let event_id = EventId::random();
+        let written = self.write(&node, event_id, statement).await?.ok_or_else(busy)?;
         metrics::count(event_type);
-        Ok(())
+        Ok((event_id, written.number))
     }
 
     /// Makes a person, with a signing key that the node holds if the person brings none.
@@ -98,6 +108,25 @@ impl Desk {
         keys.extend(KeyIdentity::of_wallet(&login));
         self.require_unshared_keys(tenant_id, id, &keys).await?;
         let details = self.check_affiliation(tenant_id, id, &affiliation).await?;
+        let mut person = Person {
+            password,
+            manager_id: affiliation.manager_id.flatten(),
+            department: details.department.clone().flatten(),
+            ..Box::pin(self.new_person(tenant_id, id, NewPerson { login, ..new })).await?
+        };
+        self.set_address(tenant_id, &mut person, affiliation.email.flatten()).await?;
+        let event = PersonRecord::new(&by.actor, person.named(), Deed::Added { roles: person.roles.clone() });
+        Box::pin(lock.save(&person, Some(PersonRecord { details, ..event }))).await?;
+        Ok(id)
+    }
+
+    /// An active person without a password, whose signing key is registered. The caller saves them.
+    pub(super) async fn new_person(
+        &self,
+        tenant_id: TenantId,
+        id: AgentId,
+        new: NewPerson,
+    ) -> Result<Person, Refusal> {
         let (public_key, sealed_key) = match new.public_key {
             Some(key) => (key, None),
             None => {
@@ -108,32 +137,29 @@ impl Desk {
                 (key.public(), Some(STANDARD_NO_PAD.encode(sealed)))
             }
         };
-        let mut person = Person {
+        Ok(Person {
             id,
-            login,
+            login: new.login,
             name: new.name,
             roles: new.roles,
             is_active: true,
-            password,
+            password: None,
             public_key,
             key_id: self.register(tenant_id, id, &public_key.to_bytes()).await?,
             sealed_key,
             delegate: None,
             scheduled_delegate: None,
-            manager_id: affiliation.manager_id.flatten(),
-            department: details.department.clone().flatten(),
+            manager_id: None,
+            department: None,
             original_login: None,
             invitation: None,
             mailbox: None,
             email: None,
             passkeys: Passkeys::default(),
+            origin: None,
             created_at: self.now(),
             changed_at: None,
-        };
-        self.set_address(tenant_id, &mut person, affiliation.email.flatten()).await?;
-        let event = PersonRecord::new(&by.actor, person.named(), Deed::Added { roles: person.roles.clone() });
-        lock.save(&person, Some(PersonRecord { details, ..event })).await?;
-        Ok(id)
+        })
     }
 
     pub(crate) async fn person(
@@ -231,7 +257,7 @@ impl Desk {
         person.invitation = person.invitation.filter(|_| person.is_active && !has_new_password);
         person.manager_id = affiliation.manager_id.unwrap_or(person.manager_id);
         person.department = details.department.clone().unwrap_or(person.department);
-        lock.save(&person, Some(PersonRecord { details, ..event })).await?;
+        Box::pin(lock.save(&person, Some(PersonRecord { details, ..event }))).await?;
         // The change has taken effect either way: the next step on a request reroutes it.
         if (affiliation.manager_id.is_some() || affiliation.department.is_some())
             && let Err(refusal) = Box::pin(self.reroute_requests(by.tenant_id, &person)).await

@@ -18,6 +18,7 @@ use crate::caller::Caller;
 use crate::entity::{Entity, Workflow, stream_of};
 use crate::instance::Instance;
 use crate::projection::{Approvals, FOLLOWER, refold};
+use crate::recording::Recording;
 use crate::refusal::Refusal;
 use crate::tables::repair::{self, Replacement, RowFormat};
 
@@ -62,6 +63,7 @@ impl Desk {
             RebuildProgress { next: page.next.map(|next| next - 1), ..RebuildProgress::default() };
         self.rebuild_rows::<Workflow>(tenant_id, &ids(Workflow::TYPE), &mut progress).await?;
         self.rebuild_rows::<Instance>(tenant_id, &ids(Instance::TYPE), &mut progress).await?;
+        self.rebuild_rows::<Recording>(tenant_id, &ids(Recording::TYPE), &mut progress).await?;
         Ok(progress)
     }
 

@@ -1,7 +1,9 @@
 //! Registers approvals on a Casper chain if their workflow asks for it.
 //!
 //! A deploy is on the line before it is sent, so another process sends the same deploy again and never a second one. Its result
-//! comes only from the chain: from an event, or from the deploy's record.
+//! comes only from the chain: from an event, or from the deploy's record. `calls` makes the contract's other calls the same way.
+
+mod calls;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -19,7 +21,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Desk;
-use crate::casper::{Casper, Executed, Heard, Registrar, executed, hash_of};
+use super::recordings::creation_of;
+use crate::casper::{Casper, ContractCall, Executed, Heard, Registrar, executed, hash_of};
 use crate::instance::Instance;
 use crate::metrics::SSE_PROCESSED;
 use crate::record::{Action, Method, Roles};
@@ -39,7 +42,7 @@ const ASK_LISTENING: Duration = Duration::from_secs(60);
 /// How far the chain must be behind a deploy's end before it counts as too old: nodes are not at the same block.
 const EXPIRY_MARGIN_MICROS: i64 = 300_000_000;
 
-/// An approval by its organization.
+/// An approval or a recording, by its organization.
 type ApprovalKey = (TenantId, Uuid);
 
 /// A deploy that the chain has not settled.
@@ -109,7 +112,9 @@ impl Registrations {
 
     /// Takes the next action for an approval; returns the deploy that then waits for the chain, if any.
     async fn tend(&self, (tenant_id, id): ApprovalKey) -> Result<Option<Pending>, Refusal> {
-        let Some(instance) = self.desk.at_head::<Instance>(tenant_id, id).await? else { return Ok(None) };
+        let Some(instance) = self.desk.at_head::<Instance>(tenant_id, id).await? else {
+            return Box::pin(self.tend_recording(tenant_id, id)).await;
+        };
         if instance.register_at().is_none_or(|at| at > self.desk.now()) {
             return Ok(None);
         }
@@ -130,34 +135,69 @@ impl Registrations {
 
     /// Writes that an approval goes to the chain, and sends it.
     async fn send(&self, tenant_id: TenantId, instance: &Instance) -> Result<Option<Pending>, Refusal> {
-        // The chain counts milliseconds.
-        let made_at = Timestamp::from_micros(self.desk.now().micros() / 1_000 * 1_000);
+        // The workflow may have been imported, or published by a release that recorded no templates.
+        Box::pin(self.desk.plan_template(tenant_id, instance.workflow_id, &instance.definition)).await?;
         let fingerprint = instance.fingerprint();
-        let deploy = self.deploy(instance, &fingerprint, made_at)?;
-        let transaction = hash_of(&deploy);
-        let chain = self.registrar.chain().to_owned();
-        let sent =
-            Sent { chain, transaction, fingerprint, made_at, expires_at: Registrar::expires_at(made_at) };
+        let (deploy, sent) = self.prepare(&creation_of(instance, fingerprint), None, fingerprint)?;
         let tries = instance.registration.as_ref().map_or(0, |registration| registration.tries);
         if !self.note(tenant_id, instance, &format!("send/{tries}"), Action::Send(sent)).await? {
             return Ok(None);
         }
-        match self.casper.send(&deploy).await {
-            Ok(()) => Ok(Some(self.waits(transaction))),
+        Ok(Some(self.submit(&deploy).await))
+    }
+
+    /// A new deploy, and what must be on the line before it is submitted.
+    fn prepare(
+        &self,
+        call: &ContractCall,
+        number: Option<&str>,
+        fingerprint: Hash,
+    ) -> Result<(Deploy, Sent), Refusal> {
+        // The chain counts milliseconds.
+        let made_at = Timestamp::from_micros(self.desk.now().micros() / 1_000 * 1_000);
+        let deploy = self.deploy(call, number, made_at)?;
+        let transaction = hash_of(&deploy);
+        let chain = self.registrar.chain().to_owned();
+        let expires_at = Registrar::expires_at(made_at);
+        Ok((deploy, Sent { chain, transaction, fingerprint, made_at, expires_at }))
+    }
+
+    async fn submit(&self, deploy: &Deploy) -> Pending {
+        let transaction = hash_of(deploy);
+        match self.casper.send(deploy).await {
+            Ok(()) => self.waits(transaction),
             Err(error) => {
                 tracing::warn!(component = "approvals", %transaction, %error, "Registration is sent again later");
-                Ok(Some(Pending::new(transaction, ASK_POLLING)))
+                Pending::new(transaction, ASK_POLLING)
             }
         }
     }
 
-    fn deploy(&self, instance: &Instance, fingerprint: &Hash, made_at: Timestamp) -> Result<Deploy, Refusal> {
-        let made = self.registrar.deploy(&instance.workflow_hash, fingerprint, made_at);
+    fn deploy(
+        &self,
+        call: &ContractCall,
+        number: Option<&str>,
+        made_at: Timestamp,
+    ) -> Result<Deploy, Refusal> {
+        let made = self.registrar.deploy(call, number, made_at);
         made.map_err(|problem| Refusal::new(500, "SIGNING_UNAVAILABLE", problem))
     }
 
-    /// Asks the chain for a deploy, and sends it again if the chain does not know it; returns whether it is settled.
+    /// Writes the result of an approval's deploy, if there is one; returns whether it is settled.
     async fn ask(&self, tenant_id: TenantId, instance: &Instance, sent: &Sent) -> Result<bool, Refusal> {
+        let call = creation_of(instance, sent.fingerprint);
+        let Some(settled) = self.result_of(sent, &call, None).await? else { return Ok(false) };
+        self.settle(tenant_id, instance, sent, settled).await?;
+        Ok(true)
+    }
+
+    /// Asks the chain for a deploy's result, and sends the deploy again if the chain does not know it.
+    async fn result_of(
+        &self,
+        sent: &Sent,
+        call: &ContractCall,
+        number: Option<&str>,
+    ) -> Result<Option<Settled>, Refusal> {
         let now = self.desk.now();
         let ends_at = Timestamp::from_micros(sent.expires_at.micros().saturating_add(EXPIRY_MARGIN_MICROS));
         // Before the deploy is asked for: a block that takes it can't come in between.
@@ -166,16 +206,13 @@ impl Registrations {
         let info = &found["execution_info"];
         let block = info["block_hash"].as_str().and_then(|hash| Hash::parse_hex(hash).ok());
         if let Some(block) = block.filter(|_| !info["execution_result"].is_null()) {
-            let result = info["execution_result"].to_string();
-            self.settle(tenant_id, instance, sent, read(instance, sent, block, &result)?).await?;
-            return Ok(true);
+            return read(call, block, &info["execution_result"].to_string()).map(Some);
         }
         if is_over {
-            self.settle(tenant_id, instance, sent, Settled::Expired).await?;
-            return Ok(true);
+            return Ok(Some(Settled::Expired));
         }
         if found.is_null() && now < sent.expires_at {
-            let again = self.deploy(instance, &sent.fingerprint, sent.made_at)?;
+            let again = self.deploy(call, number, sent.made_at)?;
             if hash_of(&again) == sent.transaction {
                 self.casper.send(&again).await?;
             } else {
@@ -187,7 +224,7 @@ impl Registrations {
                 );
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Writes whether a registration is still there. It is lost only if neither the contract has it nor the chain its deploy: a node
@@ -246,10 +283,13 @@ impl Registrations {
         block: Hash,
         result: &str,
     ) -> Result<(), Refusal> {
-        let Some(instance) = self.desk.at_head::<Instance>(tenant_id, id).await? else { return Ok(()) };
+        let Some(instance) = self.desk.at_head::<Instance>(tenant_id, id).await? else {
+            return Box::pin(self.take_recorded((tenant_id, id), deploy, block, result)).await;
+        };
         match instance.on_its_way().filter(|sent| sent.transaction == deploy) {
             Some(sent) => {
-                self.settle(tenant_id, &instance, sent, read(&instance, sent, block, result)?).await
+                let settled = read(&creation_of(&instance, sent.fingerprint), block, result)?;
+                self.settle(tenant_id, &instance, sent, settled).await
             }
             None => Ok(()),
         }
@@ -263,6 +303,9 @@ impl Registrations {
         settled: Settled,
     ) -> Result<(), Refusal> {
         let transaction = sent.transaction;
+        if let Settled::Registered { number: Some(number), .. } = &settled {
+            Box::pin(self.desk.plan_approved(tenant_id, instance.id, transaction, number)).await?;
+        }
         let action = Action::Settle { transaction, settled };
         // If something else came between, the chain is asked again.
         self.note(tenant_id, instance, &format!("settle/{transaction}"), action).await.map(drop)
@@ -287,9 +330,9 @@ impl Pending {
     }
 }
 
-/// The outcome for an approval of its deploy's result.
-fn read(instance: &Instance, sent: &Sent, block: Hash, result: &str) -> Result<Settled, Refusal> {
-    match executed(result, &instance.workflow_hash, &sent.fingerprint) {
+/// The outcome of a call, from its deploy's result.
+fn read(call: &ContractCall, block: Hash, result: &str) -> Result<Settled, Refusal> {
+    match executed(result, call) {
         Ok(Executed::Done { number }) => Ok(Settled::Registered { block, number }),
         Ok(Executed::Failed { problem }) => Ok(Settled::Refused { block, problem }),
         Err(error) => {

@@ -94,6 +94,7 @@ impl Desk {
         if candidates.len() == 1 {
             self.0.attempts.refund(&name, address);
         }
+        let person = Box::pin(self.rehash(tenant_id, person, password)).await?;
         self.open_session(tenant_id, person, Method::Password).await
     }
 

@@ -10,7 +10,6 @@ use bowline_types::{EventId, Timestamp, parse_foreign};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use utoipa::ToSchema;
 use uuid::{Builder, Uuid};
 
 use super::acts::{begun, statement};
@@ -25,9 +24,8 @@ use crate::refusal::Refusal;
 const KEY_BYTES_MAX: usize = 255;
 
 /// A new approval request.
-#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = NewApproval)]
 pub struct NewInstance {
     /// The workflow, which legacy clients call the template.
     #[serde(alias = "templateId")]

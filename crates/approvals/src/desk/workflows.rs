@@ -72,7 +72,15 @@ impl Desk {
         Refusal::unless_valid(&self.problems(caller.tenant_id, &definition).await?)?;
         let (id, version) =
             before.as_ref().map_or_else(|| (Uuid::new_v4(), 1), |known| (known.id, known.version + 1));
-        self.put_workflow(caller, id, before, version, Some(definition)).await
+        let workflow = self.put_workflow(caller, id, before, version, Some(definition)).await?;
+        // The workflow is published either way: its first approved request plans the record again.
+        if workflow.definition.on_chain
+            && let Err(refusal) =
+                Box::pin(self.plan_template(caller.tenant_id, id, &workflow.definition)).await
+        {
+            tracing::warn!(component = "approvals", workflow = %id, code = refusal.code(), "Template was not queued for the chain");
+        }
+        Ok(workflow)
     }
 
     /// Fails if publishing the workflow would, and changes nothing.
@@ -173,7 +181,7 @@ impl Desk {
         self.at_head(tenant_id, id).await?.ok_or_else(|| Refusal::not_found("workflow"))
     }
 
-    async fn put_workflow(
+    pub(super) async fn put_workflow(
         &self,
         caller: &Caller,
         id: Uuid,

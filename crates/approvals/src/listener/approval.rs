@@ -13,8 +13,10 @@ use uuid::Uuid;
 
 use crate::caller::{AllowedTransition, Caller, Permissions};
 use crate::card::{Card, amount_of};
+use crate::customer;
 use crate::fields::Field;
 use crate::instance::{Document, Instance, Named, Seat, SummaryLine, Vote};
+use crate::recording::ShownRecording;
 use crate::registration::{Registration, ShownRegistration};
 
 /// An approval as the caller sees it.
@@ -51,6 +53,9 @@ pub struct Approval {
     pub requester: Named,
     /// People assigned to decide in this state.
     pub assignees: Vec<Named>,
+    /// The customer whose confirmation the draft waits for. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customer: Option<Named>,
     /// Roles assigned to decide in this state.
     pub assigned_roles: BTreeSet<String>,
     /// Pending votes that have not reached a quorum.
@@ -67,6 +72,9 @@ pub struct Approval {
     pub proof_hash: Option<Hash>,
     /// Its registration on a chain.
     pub registration: Option<ShownRegistration>,
+    /// The calls that bring the contract's record to the request's outcome. Reported when one request is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recording: Option<ShownRecording>,
     /// The number of its events. Send it with a decision to bind the decision to this content.
     pub version: u64,
     /// The time of its first event.
@@ -167,6 +175,10 @@ impl Approval {
         Self { card: self.card.map(|card| card.with_warnings(warnings)), ..self }
     }
 
+    pub(super) fn with_recording(self, recording: Option<ShownRecording>) -> Self {
+        Self { recording, ..self }
+    }
+
     pub(super) fn with_blocked_reason(self, blocked_reason: Option<String>) -> Self {
         Self { blocked_reason: blocked_reason.or(self.blocked_reason), ..self }
     }
@@ -190,6 +202,8 @@ impl Approval {
             require_version: instance.definition.require_version,
             data_hash: instance.data_hash(),
             blocked_reason: instance.hold().map(|hold| hold.to_string()),
+            customer: customer::awaited(&instance),
+            recording: None,
             concerns: instance.concerns(),
             amount: amount_of(&instance),
             progress: instance.progress(),

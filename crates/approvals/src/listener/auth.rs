@@ -76,7 +76,8 @@ struct Credentials {
     organization_id: Option<TenantId>,
     /// The organization's name or ID, as listed by an `ORGANIZATION_REQUIRED` error.
     organization: Option<String>,
-    /// The login name.
+    /// The login name. Also called `email`.
+    #[serde(alias = "email")]
     login: String,
     /// The password.
     password: String,

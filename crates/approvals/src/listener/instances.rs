@@ -3,6 +3,7 @@
 //! Each route that changes an approval makes one signed event. A forbidden action gets 409, or 403 if another person could take
 //! it, with the allowed transitions.
 
+mod customers;
 pub(super) mod if_match;
 mod interventions;
 
@@ -14,7 +15,7 @@ use bowline_http::schemas::Envelope;
 use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, PathParams, RawBody, Work, routes};
 use bowline_types::AgentId;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use uuid::Uuid;
@@ -29,6 +30,7 @@ use super::description::StepRefusals;
 use super::passkeys::PasskeyDecision;
 use super::{WithoutQuery, documents, lists, passkeys, steps};
 use crate::caller::{AllowedTransition, Caller};
+use crate::customer;
 use crate::desk::{Desk, NewInstance};
 use crate::objection::Objection;
 use crate::record::Action;
@@ -49,10 +51,9 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .routes(routes!(withdraw).into())
         .merge(interventions::routes())
         .merge(passkeys::decision_routes())
-        .routes(routes!(resubmit).into())
         .routes(routes!(change, change_by_patch).into())
         .routes(routes!(assign).into())
-        .routes(routes!(assign_customer).into())
+        .merge(customers::routes())
         .routes(routes!(comment).into())
         .routes(routes!(submit).into())
         .merge(steps::routes())
@@ -62,9 +63,26 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
         .merge(lists::routes())
 }
 
+/// A new approval request.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct NewApproval {
+    /// The workflow, which legacy clients call the template.
+    #[serde(alias = "templateId", alias = "workflowTemplateId")]
+    workflow_id: Uuid,
+    /// The request's title.
+    title: String,
+    /// The data that conditions are evaluated against.
+    #[serde(default)]
+    data: Value,
+    /// The customer who must confirm the draft, as with `…/assign-customer`.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    assigned_customer_id: Option<AgentId>,
+}
+
 /// Create an approval request as a draft in the workflow's initial state.
 #[utoipa::path(post, path = "/", operation_id = "request_approval", tag = "approvals",
-    request_body = NewInstance,
+    request_body = NewApproval,
     params(("Idempotency-Key" = Option<String>, Header, min_length = 1, max_length = 255, nullable = false,
         description = "Repeating a call with the same key returns the existing request in its current state. With \
             different content, the response is 409 `IDEMPOTENCY_KEY_REUSED`. Keys do not expire.")), responses(
@@ -75,13 +93,24 @@ async fn start(
     caller: Caller,
     access: Access,
     headers: HeaderMap,
-    JsonBody(new): JsonBody<NewInstance>,
+    JsonBody(NewApproval { workflow_id, title, data, assigned_customer_id }): JsonBody<NewApproval>,
 ) -> Result<impl IntoResponse, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let (begun, is_repeat) = match headers.get("idempotency-key") {
+    let new = NewInstance { workflow_id, title, data };
+    if let Some(customer) = assigned_customer_id {
+        desk.check_new_customer(&caller, &new, customer).await?;
+    }
+    let (mut begun, is_repeat) = match headers.get("idempotency-key") {
         Some(key) => desk.start_once(&caller, new, key.as_bytes()).await?,
         None => (desk.start(&caller, new).await?, false),
     };
+    // A repeated call completes a first one that ended between the two events.
+    if let Some(customer) = assigned_customer_id
+        && begun.version == 1
+    {
+        let assigned = Box::pin(desk.assign_customer(&caller, begun.id, customer)).await;
+        begun = assigned.map_err(|refusal| refusal.with(json!({ "draftId": begun.id })))?;
+    }
     let replayed = is_repeat.then_some([("idempotent-replayed", "true")]);
     Ok((StatusCode::CREATED, replayed, done(Approval::detailed(&caller, begun))))
 }
@@ -103,12 +132,15 @@ async fn one(
     let instance = desk.instance(&caller, id).await?;
     let blocked_reason = desk.blocked_reason(caller.tenant_id, &instance).await?;
     let warnings = desk.call_warnings(caller.tenant_id, &instance).await;
+    let recording = Box::pin(desk.approval_recording(caller.tenant_id, &instance)).await?;
+    let caller = desk.with_customer_rights(&caller, &instance).await?;
     let etag = [(header::ETAG, format!("\"{}\"", instance.version))];
     Ok((
         etag,
         done(
             Approval::detailed(&caller, instance)
                 .with_warnings(&warnings)
+                .with_recording(recording)
                 .with_blocked_reason(blocked_reason)
                 .with_restore(desk.restored_at()),
         ),
@@ -128,7 +160,9 @@ async fn allowed(
     PathParams(id): PathParams<Uuid>,
 ) -> Result<Json<Whole<AllowedTransition>>, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    Ok(whole(caller.allowed(&desk.instance(&caller, id).await?)))
+    let instance = desk.instance(&caller, id).await?;
+    let caller = desk.with_customer_rights(&caller, &instance).await?;
+    Ok(whole(caller.allowed(&instance)))
 }
 
 /// Applies an action, and answers with the approval after it.
@@ -287,25 +321,6 @@ struct NewData {
     version: Option<u64>,
 }
 
-/// Reopen a rejected request as a draft. If `data` is omitted, the data is unchanged.
-///
-/// If the workflow has been changed or retired, the response is 409 `WORKFLOW_NOT_PUBLISHED`.
-#[utoipa::path(post, path = "/{id}/resubmit", operation_id = "resubmit_approval", tag = "approvals",
-    request_body = NewData,
-    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
-    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
-async fn resubmit(
-    State(desk): State<Desk>,
-    caller: Caller,
-    access: Access,
-    PathParams(id): PathParams<Uuid>,
-    if_match: IfMatch,
-    JsonBody(NewData { data, version }): JsonBody<NewData>,
-) -> Answer<Approval> {
-    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    act_at(&desk, &caller, id, Action::Resubmit { data }, if_match.or(version)?).await
-}
-
 /// Replace the data of a draft.
 #[utoipa::path(post, path = "/{id}/update-data", operation_id = "replace_approval_data",
     tag = "approvals", request_body = NewData,
@@ -323,7 +338,7 @@ async fn change(
     act_at(&desk, &caller, id, Action::Change { data: data.unwrap_or_default() }, if_match.or(version)?).await
 }
 
-/// Alias of the POST operation.
+/// Like the POST operation, but the data is unchanged if `data` is omitted.
 #[utoipa::path(patch, path = "/{id}/update-data", operation_id = "patch_approval_data",
     tag = "approvals", request_body = NewData,
     params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
@@ -336,6 +351,11 @@ async fn change_by_patch(
     if_match: IfMatch,
     data: JsonBody<NewData>,
 ) -> Answer<Approval> {
+    if data.0.data.is_none() {
+        let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+        let instance = desk.instance_at(&caller, id.0, if_match.or(data.0.version)?).await?;
+        return Ok(done(Approval::detailed(&caller, instance)));
+    }
     change(desk, caller, access, id, if_match, data).await
 }
 
@@ -344,8 +364,8 @@ async fn change_by_patch(
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ApprovalAssignment)]
 struct Assignment {
-    /// The person. Also called `customerId`.
-    #[serde(alias = "customerId")]
+    /// The person. Also called `approverId` or `customerId`.
+    #[serde(alias = "approverId", alias = "customerId")]
     #[schema(value_type = Option<String>, format = "uuid")]
     user_id: Option<AgentId>,
     /// A group: the people with that role.
@@ -368,27 +388,16 @@ async fn assign(
     let action = match assignment {
         Assignment { user_id: Some(person), role: None } => {
             let found = desk.person(caller.tenant_id, person).await?;
-            Action::Assign { person, name: found.ok_or_else(|| Refusal::not_found("person"))?.name }
+            let name = found.ok_or_else(|| Refusal::not_found("person"))?.name;
+            if customer::own_name(&name).is_some() {
+                return Err(Refusal::field("userId", "has a name that would make this person the customer"));
+            }
+            Action::Assign { person, name }
         }
         Assignment { user_id: None, role: Some(role) } => Action::AssignRole { role },
         _ => return Err(Refusal::field("userId", "specify either a person or a `role`")),
     };
     act(&desk, &caller, id, action).await
-}
-
-/// Legacy alias of `assign-approver`.
-#[utoipa::path(post, path = "/{id}/assign-customer", operation_id = "ask_customer", tag = "approvals",
-    request_body = Assignment,
-    params(("id" = Uuid, Path, description = "The approval")), responses(
-    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
-async fn assign_customer(
-    desk: State<Desk>,
-    caller: Caller,
-    access: Access,
-    id: PathParams<Uuid>,
-    assignment: JsonBody<Assignment>,
-) -> Answer<Approval> {
-    assign(desk, caller, access, id, assignment).await
 }
 
 /// A comment on an approval.

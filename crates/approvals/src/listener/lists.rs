@@ -58,9 +58,10 @@ pub(super) struct Instances {
     /// Only those that this person requested.
     #[param(value_type = Option<String>, format = "uuid")]
     created_by: Option<AgentId>,
-    /// Only approvals assigned to this person: an ID or `me`. Alias: `customerId`.
-    #[serde(alias = "customerId")]
+    /// Only approvals assigned to this person: an ID or `me`.
     assigned_to: Option<String>,
+    /// Only approvals that involve this person, as their customer or in any other way: an ID or `me`.
+    customer_id: Option<String>,
     /// Only approvals whose title, requester name or field values contain all of these words, ignoring case.
     q: Option<String>,
     /// If true, only submitted requests that nobody can approve.
@@ -105,7 +106,9 @@ async fn find(
 
 fn narrowed(query: &Instances, caller: &Caller) -> Result<Listing, Refusal> {
     let assignee = query.assigned_to.as_deref().map(|text| person("assignedTo", text, caller)).transpose()?;
+    let party = query.customer_id.as_deref().map(|text| person("customerId", text, caller)).transpose()?;
     Ok(Listing {
+        party: party.map(of_person),
         status: sought("status", query.status.clone())?,
         workflow_id: query.workflow_id,
         requester_id: query.created_by,
@@ -164,11 +167,11 @@ async fn inbox(
 enum Involvement {
     /// Requested it, was assigned to it, or acted on it.
     #[default]
+    #[serde(alias = "customer")]
     All,
     /// Requested it.
     Requester,
     /// Is currently assigned to it.
-    #[serde(alias = "customer")]
     Approver,
 }
 

@@ -33,6 +33,7 @@ use crate::desk::Desk;
 use crate::entity::Workflow;
 use crate::fields::Field;
 use crate::instance::Named;
+use crate::recording::ShownRecording;
 use crate::refusal::Refusal;
 use crate::tables::Listing;
 
@@ -78,6 +79,9 @@ pub struct Published {
     /// Whether approved requests are registered on the node's Casper chain; absent if they are not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub on_chain: bool,
+    /// The call that records this version in the contract. Reported when one workflow is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recording: Option<ShownRecording>,
     /// The fields of a request's data.
     #[serde(default)]
     #[schema(required = true)]
@@ -129,6 +133,7 @@ impl From<Workflow> for Published {
             sla_days: definition.sla_days,
             escalation_days: definition.escalation_days,
             on_chain: definition.on_chain,
+            recording: None,
             fields: definition.fields,
             require_version: definition.require_version,
             distinct_approvers: definition.distinct_approvers,
@@ -199,7 +204,9 @@ async fn one(
     PathParams(id): PathParams<Uuid>,
 ) -> Answer<Published> {
     room.reserve(WORKFLOW_BYTES).await?;
-    Ok(done(desk.workflow(caller.tenant_id, id).await?.into()))
+    let workflow = desk.workflow(caller.tenant_id, id).await?;
+    let recording = desk.template_recording(caller.tenant_id, &workflow).await?;
+    Ok(done(Published { recording, ..workflow.into() }))
 }
 
 /// Approval counts by status. Field names follow the legacy backend, which calls approvals workflows.

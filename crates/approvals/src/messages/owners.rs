@@ -1,13 +1,13 @@
 //! People as owners of the jobs that carry their messages: deliveries ask here for the action that reaches a person.
 //!
-//! If a person has ended the messages or may no longer act, there is no owner, and the jobs end. This file refuses to
-//! decide or write anything.
+//! If a person has ended the messages or may no longer act, there is no owner, and the jobs end. The only write is
+//! the token of an invitation that is being sent.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use bowline_deliveries::tables::BreakerSettings;
+use bowline_deliveries::tables::{BreakerSettings, NewJob};
 use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{AgentId, EventId, TenantId};
@@ -15,6 +15,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{Digest, Notice, NoticeKind, Recipient, Sender, Topic};
+use crate::desk::issue_mailed_invitation;
 use crate::people::Person;
 use crate::tables::messages::{self, RECEIVERS};
 use crate::tables::parse;
@@ -61,6 +62,10 @@ impl JobOwners for PeopleOwners {
         let actions = vec![parse::<Sender>(&sender)?.action_to(&mailbox.email)];
         let breaker = BreakerSettings::default();
         Ok(Some(OwnerRecord { tenant_id, name, is_enabled: true, breaker, actions }))
+    }
+
+    async fn confidential_event(&self, job: &NewJob) -> Result<Option<String>, StoreError> {
+        issue_mailed_invitation(&self.engine, job).await
     }
 
     fn revision(&self) -> u64 {

@@ -52,6 +52,8 @@ pub(crate) enum EntryKind {
     Workflow = 0,
     /// An approval.
     Approval = 1,
+    /// Calls of the workflow contract.
+    Recording = 2,
 }
 
 /// A row of the projection.

@@ -2,13 +2,16 @@
 //!
 //! The tests compare the stream's head, because every change of a person appends an event.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use bowline_approvals::stream_of;
+use bowline_approvals::{ApprovalsPart, ImportOptions, NewSender, stream_of};
 use bowline_conformance::TestDatabase;
+use bowline_deliveries::tables::JobFilter;
+use serde_json::{Value, json};
 
-use crate::messages::with_deliveries;
-use crate::rig::Rig;
+use crate::messages::{with_deliveries, with_settings};
+use crate::rig::{PASSWORD, Rig};
 
 pub(crate) async fn only_a_valid_file_changes_people(database: Arc<TestDatabase>) {
     let rig = Rig::new(&database).await;
@@ -54,4 +57,68 @@ pub(crate) async fn only_a_valid_file_changes_people(database: Arc<TestDatabase>
     );
     let last = import("login,roles,active\nann,admin,yes\nboss,,no").await.unwrap();
     assert_eq!([last.promoted, last.deactivated], [["ann"], ["boss"]]);
+}
+
+pub(crate) async fn a_leaver_is_found_by_address(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    with_deliveries(&rig);
+    let admin = rig.desk.operator(rig.tenant_id);
+    let import = async |file: &[u8]| rig.desk.import_people(&admin, file.to_vec(), false).await;
+    rig.person("fiona", &["APPROVER"]).await;
+    let staff =
+        b"login,email\nfiona,fiona@x.example\ngus,gus@x.example\nhal,team@x.example\nida,team@x.example";
+    import(staff).await.unwrap();
+
+    let export = b"Leavers\r\n\r\nName;Email;Status\r\nFiona M\xfcller;Fiona@X.example;Terminated\r\n";
+    let report = import(export).await.unwrap();
+    assert_eq!((report.deactivated, report.created.len()), (vec!["fiona".to_owned()], 0));
+    let signed_in = rig.desk.sign_in(rig.tenant_id, ("fiona", PASSWORD), Ipv4Addr::LOCALHOST.into()).await;
+    assert_eq!(signed_in.unwrap_err().status(), 401);
+    let report = import(b"User name,Mail,Enabled\nE1042,gus@x.example,False").await.unwrap();
+    assert_eq!(report.deactivated, ["gus"], "the file's login is unknown");
+
+    for (file, expected) in [
+        ("email,active\nteam@x.example,no", "belongs to both `hal` and `ida`"),
+        ("login,email,active\ngustav,gus@x.example,yes", "belongs to the deactivated `gus`"),
+        ("login,email\ngus,\n,gus@x.example", "repeats row 2"),
+    ] {
+        let refusal = import(file.as_bytes()).await.unwrap_err();
+        assert!(refusal.message().contains(expected), "{}", refusal.message());
+    }
+}
+
+pub(crate) async fn an_invitation_is_mailed_once_and_no_job_shows_it(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    // No worker runs, so nothing connects to it.
+    let mail = json!({ "smtp_url": "smtps://mail.example", "smtp_from": "events@mail.example" });
+    with_settings(&rig, &serde_json::from_value(mail).unwrap());
+    rig.person("old", &[]).await;
+    let admin = rig.desk.operator(rig.tenant_id);
+    let file =
+        "login,email,active\nnew,new@x.example,yes\nold,old@x.example,yes\nmute,,yes\ngone,gone@x.example,no";
+    let options = ImportOptions { is_dry_run: false, invites: true };
+    let import = async || rig.desk.import_people_with(&admin, file.into(), options).await;
+    assert_eq!(import().await.unwrap().invited, ["new"]);
+    assert_eq!(import().await.unwrap().invited, Vec::<String>::new());
+
+    let filter = JobFilter { tenant_id: Some(rig.tenant_id), limit: 9, ..JobFilter::default() };
+    let jobs = bowline_deliveries::tables::open(&rig.store.engine()).jobs(filter).await.unwrap();
+    assert_eq!(jobs.len(), 1);
+    assert!(!jobs[0].event.contains("bwi_"), "{}", jobs[0].event);
+    let owners = (ApprovalsPart::OWNERS.open)(&rig.store);
+    let sent: Value =
+        serde_json::from_str(&owners.confidential_event(&jobs[0].job).await.unwrap().unwrap()).unwrap();
+    let link = sent["link"].as_str().unwrap();
+    assert!(sent["to"] == "new@x.example" && sent["text"].as_str().unwrap().contains(link), "{sent}");
+    let token = link.strip_prefix("https://ops.example/console#/accept?invitation=").unwrap();
+    rig.desk.accept(token, PASSWORD, Ipv4Addr::LOCALHOST.into()).await.unwrap();
+    assert_eq!(
+        owners.confidential_event(&jobs[0].job).await.unwrap(),
+        None,
+        "a redelivery must not renew it"
+    );
+
+    let config = serde_json::from_value(json!({ "url": "https://chat.example/hook" })).unwrap();
+    rig.desk.set_sender(&admin, Some(NewSender { action_type: "rest".to_owned(), config })).await.unwrap();
+    assert_eq!(import().await.unwrap_err().code(), "NO_SENDER");
 }

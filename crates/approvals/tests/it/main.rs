@@ -56,6 +56,8 @@ bowline_conformance::conformance! {
     }
     import {
         only_a_valid_file_changes_people,
+        a_leaver_is_found_by_address,
+        an_invitation_is_mailed_once_and_no_job_shows_it,
     }
     passkeys {
         a_reset_takes_a_day_and_proofs_report_it,

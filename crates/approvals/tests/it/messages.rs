@@ -35,7 +35,7 @@ pub(crate) fn with_deliveries(rig: &Rig) {
     with_settings(rig, &Config::default());
 }
 
-fn with_settings(rig: &Rig, config: &Config) {
+pub(crate) fn with_settings(rig: &Rig, config: &Config) {
     let dependencies = Dependencies {
         store: Arc::clone(&rig.store),
         clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,

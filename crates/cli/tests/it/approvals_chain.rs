@@ -35,7 +35,15 @@ const SETTINGS: &str = "approvals:
 const ANY: u8 = 21;
 
 pub(crate) fn on_the_chain(site: &TestSite, rpc: &str, sse: &str) -> Spec {
-    let spec = site.node("data").config(SETTINGS).env("WORKFLOW_CONTRACT_HASH", &"ab".repeat(32));
+    on_the_chain_with(site, rpc, sse, "")
+}
+
+/// `settings` are further lines of `approvals.casper`.
+pub(crate) fn on_the_chain_with(site: &TestSite, rpc: &str, sse: &str, settings: &str) -> Spec {
+    let spec = site
+        .node("data")
+        .config(&format!("{SETTINGS}{settings}"))
+        .env("WORKFLOW_CONTRACT_HASH", &"ab".repeat(32));
     spec.env("CASPER_SIDECAR_URL", rpc).env("CASPER_SIDECAR_SSE_URL", sse)
 }
 

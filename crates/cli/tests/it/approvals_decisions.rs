@@ -46,7 +46,7 @@ impl Company {
     }
 
     /// The status that the offline verifier finds, and the proof.
-    async fn prove(&self, id: &str) -> (&'static str, Value) {
+    pub(crate) async fn prove(&self, id: &str) -> (&'static str, Value) {
         let admin = self.office.admin();
         let committed = admin.post(&format!("/api/v1/compliance-proofs/instance/{id}"), "").await;
         assert!(committed.status < 300, "{}", committed.text);
@@ -205,7 +205,7 @@ pub(crate) async fn the_end_of_a_request_is_announced_once(site: Arc<TestSite>) 
         "CANCELLED"
     );
     let id = submitted(requester, &workflow, json!({"amount": 900})).await;
-    act(first, &id, "customer/reject", json!({"comment": "Over budget"})).await;
+    act(first, &id, "transition", json!({"toState": 11, "comment": "Over budget"})).await;
     act(requester, &id, "resubmit", json!({"data": {"amount": 700}})).await;
     for (who, state) in [(requester, 1), (first, 10), (second, 10)] {
         vote(who, &id, state).await;

@@ -4,15 +4,15 @@
 //! The chain is a server that executes each deploy at once and can forget it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bowline_conformance::free_port;
 use bowline_types::TenantId;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 use crate::approvals::{Office, SETTINGS, decide, purchase};
-use crate::approvals_chain::{approved, on_the_chain, result_of, serve};
+use crate::approvals_chain::{approved, on_the_chain};
+use crate::approvals_recordings::Chain;
 use crate::node::Node;
 use crate::receiver::Receiver;
 use crate::site::{TestSite, from_xtask, until};
@@ -102,64 +102,6 @@ pub(crate) async fn the_runbooks_statements_mend_damaged_rows(site: Arc<TestSite
     assert_eq!(decide(&office.person("bob").await, &id, 10).await.0, 200);
 }
 
-/// The deploys that a chain has executed: hash, and the hashes that each registered. The contract's numbers go on when it forgets.
-#[derive(Debug, Default)]
-struct Chain {
-    deploys: BTreeMap<u64, (String, [String; 2])>,
-    last_number: u64,
-}
-
-impl Chain {
-    /// Serves it at a port.
-    async fn at(port: u16) -> Arc<Mutex<Self>> {
-        let chain = Arc::new(Mutex::new(Self::default()));
-        let asked = Arc::clone(&chain);
-        let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
-        serve(listener, move |call| {
-            let answer = asked.lock().unwrap().answer(call["method"].as_str().unwrap(), &call["params"]);
-            match answer {
-                Ok(result) => json!({ "jsonrpc": "2.0", "id": 1, "result": result }),
-                Err(code) => {
-                    json!({ "jsonrpc": "2.0", "id": 1, "error": { "code": code, "message": "not there" } })
-                }
-            }
-        });
-        chain
-    }
-
-    fn answer(&mut self, method: &str, asked: &Value) -> Result<Value, i64> {
-        match method {
-            "chain_get_block" => {
-                let header = json!({ "header": { "timestamp": "2026-01-01T00:00:00Z" } });
-                Ok(json!({ "block_with_signatures": { "block": { "Version2": header } } }))
-            }
-            "chain_get_state_root_hash" => Ok(json!({ "state_root_hash": "0a".repeat(32) })),
-            "account_put_deploy" => {
-                let deploy = &asked["deploy"];
-                let hash = deploy["hash"].as_str().unwrap().to_owned();
-                let args = &deploy["session"]["StoredContractByHash"]["args"];
-                let registered = [0_usize, 1].map(|at| args[at][1]["bytes"].as_str().unwrap().to_owned());
-                self.last_number += 1;
-                self.deploys.insert(self.last_number, (hash.clone(), registered));
-                Ok(json!({ "deploy_hash": hash }))
-            }
-            "info_get_deploy" => {
-                let found = self.deploys.iter().find(|(_, (hash, _))| asked["deploy_hash"] == hash.as_str());
-                let (number, (_, registered)) = found.ok_or(-32_000)?;
-                let result = result_of(registered, &number.to_string());
-                Ok(json!({ "execution_info": { "block_hash": "0b".repeat(32), "execution_result": result } }))
-            }
-            "state_get_dictionary_item" => {
-                let key = &asked["dictionary_identifier"]["ContractNamedKey"]["dictionary_item_key"];
-                let number = key.as_str().unwrap().parse::<u64>().unwrap();
-                let (_, registered) = self.deploys.get(&number).ok_or(-32_003)?;
-                Ok(json!({ "stored_value": { "CLValue": { "bytes": registered.concat() } } }))
-            }
-            other => panic!("{other} is not asked for"),
-        }
-    }
-}
-
 /// What an approval tells of its registration.
 async fn registration(office: &Office, path: &str) -> Value {
     office.admin().get(path).await.json()["data"]["registration"].clone()
@@ -180,7 +122,8 @@ pub(crate) async fn no_approval_waits_for_a_chain(site: Arc<TestSite>) {
 
     let chain = Chain::at(port).await;
     until(async || registration(&office, &path).await["status"] == "CONFIRMED_ONCHAIN").await;
-    assert_eq!(chain.lock().unwrap().last_number, 1, "one deploy was sent");
+    until(async || chain.lock().unwrap().records.len() >= 2).await;
+    assert_eq!(chain.lock().unwrap().records.len(), 2, "one record of the template, and one of the request");
 }
 
 /// A node whose clock stands in a file.
@@ -208,15 +151,37 @@ pub(crate) async fn what_a_chain_takes_back_is_registered_again(site: Arc<TestSi
         let told = registration(&office, &path).await;
         told["status"] == status && told["workflowId"] == number
     };
-    until(async || is("CONFIRMED_ONCHAIN", json!("1")).await).await;
-    chain.lock().unwrap().deploys.clear();
+    // The template has the number 1.
+    until(async || is("CONFIRMED_ONCHAIN", json!("2")).await).await;
+    {
+        let mut chain = chain.lock().unwrap();
+        chain.records.clear();
+        chain.results.clear();
+    }
     // After an hour the contract is asked whether it still has it.
     site.write("clock", "+7200");
     until(async || is("FAILED_ONCHAIN", Value::Null).await).await;
     assert_eq!(office.admin().get(&path).await.json()["data"]["status"], "APPROVED");
     site.write("clock", "+10800");
-    until(async || is("CONFIRMED_ONCHAIN", json!("2")).await).await;
+    until(async || is("CONFIRMED_ONCHAIN", json!("3")).await).await;
     let trail = path.replace("workflow-instances", "audit/instance");
     let trail = office.admin().get(&trail).await.text;
     assert!(trail.contains("found that the chain has its registration no more"), "{trail}");
+}
+
+pub(crate) async fn a_record_that_someone_else_moved_gets_no_more_calls(site: Arc<TestSite>) {
+    let port = free_port();
+    let chain = Chain::at(port).await;
+    chain.lock().unwrap().has_vandal = true;
+    let node = with_clock(&site, port).await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let path = approved(&office).await;
+    let request = async || office.admin().get(&path).await.json()["data"].take();
+    until(async || request().await["recording"]["status"] == "ONCHAIN_PENDING").await;
+    site.write("clock", "+7200");
+    until(async || request().await["recording"]["status"] == "FAILED_ONCHAIN").await;
+    let request = request().await;
+    assert_eq!(request["recording"]["problem"], "record 2 is in state 30 instead of 0");
+    assert_eq!(request["status"], "APPROVED");
+    assert_eq!(chain.lock().unwrap().results.len(), 2, "only the template and the record were paid for");
 }

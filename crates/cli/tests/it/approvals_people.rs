@@ -234,7 +234,7 @@ pub(crate) async fn a_step_is_asked_for_delegated_and_told(site: Arc<TestSite>) 
     let listed = s3.get(&format!("/{bucket}?list-type=2")).await.text;
     assert!(listed.contains(&format!("<Key>{object}</Key>")), "{listed}");
     let refused = ann.post(&format!("{path}/customer/confirm"), "{}").await;
-    assert_eq!((refused.status, &refused.body()["error"]["code"]), (409, &json!("TRANSITION_NOT_ALLOWED")));
+    assert_eq!((refused.status, &refused.body()["error"]["code"]), (403, &json!("FORBIDDEN")));
 
     let approvals = format!("approvals --approvals-url {}", office.beside.address());
     let by_command = async |login: &str| Person::with_key(&site, &node, &office.token(login).await);
@@ -272,7 +272,7 @@ pub(crate) async fn a_step_is_asked_for_delegated_and_told(site: Arc<TestSite>) 
     let away = format!("{approvals} delegate Eve --until 2999-01-01T00:00:00Z");
     assert_eq!(bob.asks(&away).await["data"]["userId"], eve_id);
     let eve = office.person("eve").await;
-    let confirmed = eve.post(&format!("{path}/customer/confirm"), r#"{"comment":"fine"}"#).await;
+    let confirmed = eve.post(&format!("{path}/transition"), r#"{"toState":10,"comment":"fine"}"#).await;
     assert_eq!(confirmed.body()["data"]["status"], "APPROVED", "{}", confirmed.text);
     assert!(bob.asks(&format!("{approvals} delegate")).await["data"]["userId"].is_null());
     let calls = receiver.until_received(2).await;

@@ -224,6 +224,11 @@ impl AttemptRunner {
         {
             record.to_mut().job.event = event;
         }
+        if let Some(owners) = self.context.owners.get(&job.owner.kind)
+            && let Some(event) = owners.confidential_event(&record.job).await?
+        {
+            record.to_mut().job.event = event.into();
+        }
         let protected = self.protected_from(job).await?;
         Ok(JobEvent { record, signed, protected })
     }

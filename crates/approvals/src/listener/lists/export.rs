@@ -67,9 +67,10 @@ struct ExportQuery {
     /// Only those that this person requested.
     #[param(value_type = Option<String>, format = "uuid")]
     created_by: Option<AgentId>,
-    /// Only approvals assigned to this person: an ID or `me`. Alias: `customerId`.
-    #[serde(alias = "customerId")]
+    /// Only approvals assigned to this person: an ID or `me`.
     assigned_to: Option<String>,
+    /// Only approvals that involve this person, as their customer or in any other way: an ID or `me`.
+    customer_id: Option<String>,
     /// Only approvals whose title, requester name or field values contain all of these words, ignoring case.
     q: Option<String>,
     /// If true, only submitted requests that nobody can approve.
@@ -112,6 +113,7 @@ async fn export(
         workflow_id: query.workflow_id,
         created_by: query.created_by,
         assigned_to: query.assigned_to,
+        customer_id: query.customer_id,
         q: query.q,
         blocked,
         created_from: query.created_from,

@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 
 use crate::caller::Caller;
-use crate::desk::{Desk, PeopleImport};
+use crate::desk::{Desk, ImportOptions, PeopleImport};
 use crate::listener::answer::{Answer, Done, done};
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
@@ -20,24 +20,28 @@ pub(super) fn routes() -> OpenApiRouter<Desk> {
 #[derive(Deserialize, IntoParams)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct ImportOptions {
+struct ImportQuery {
     /// Only validate the file, and report what would change.
     #[serde(default)]
     dry_run: bool,
+    /// Mail an invitation to each listed person who has an address, no way to sign in and no open invitation.
+    #[serde(default)]
+    invite: bool,
 }
 
 /// Create and update people from a CSV file. An invalid file changes nothing. Repeat the request while `remaining` is above 0.
-#[utoipa::path(post, path = "/import", operation_id = "import_people", tag = "people", params(ImportOptions),
+#[utoipa::path(post, path = "/import", operation_id = "import_people", tag = "people", params(ImportQuery),
     request_body(content = String, content_type = "text/csv"), responses(
     (status = 200, description = "The changes", body = Done<PeopleImport>),
-    (status = 409, description = "`BUSY`, or another request changed the same people; send the file again")))]
+    (status = 409, description = "`NO_SENDER`: invitations cannot be mailed. After another code, send the file again.")))]
 async fn import(
     State(desk): State<Desk>,
     caller: Caller,
     access: Access,
-    Params(ImportOptions { dry_run }): Params<ImportOptions>,
+    Params(ImportQuery { dry_run, invite }): Params<ImportQuery>,
     RawBody(file): RawBody,
 ) -> Answer<PeopleImport> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    Ok(done(desk.import_people(&caller, file.to_vec(), dry_run).await?))
+    let options = ImportOptions { is_dry_run: dry_run, invites: invite };
+    Ok(done(desk.import_people_with(&caller, file.to_vec(), options).await?))
 }

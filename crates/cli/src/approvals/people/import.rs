@@ -2,11 +2,14 @@
 //!
 //! The node reads and validates the file. Its first response lists all changes, and later ones only those that were left.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bowline_approvals::Problem;
 use bowline_approvals::responses::PeopleImport;
 use bowline_client::{ApiError, Call};
+use bowline_files::TEXT_BYTES_MAX;
 use clap::Args;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -18,7 +21,7 @@ use crate::terminal::{output, response};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The first row has the headings: login, name, email, roles, department, manager and active. Only login or \
+    after_help = "The headings are login, name, email, roles, department, manager and active. Only login or \
                         email is required. A missing column changes nothing, and an empty cell clears the value."
 )]
 pub(in crate::approvals) struct Options {
@@ -27,17 +30,20 @@ pub(in crate::approvals) struct Options {
     /// Validate the file and show what would change
     #[arg(long)]
     dry_run: bool,
+    /// Mail an invitation to each listed person who has an address and cannot sign in yet
+    #[arg(long)]
+    invite: bool,
 }
 
 pub(super) async fn run(
     context: &Context,
     listener: &Listener,
-    Options { file, dry_run }: Options,
+    Options { file, dry_run, invite }: Options,
 ) -> Outcome {
     context.refuse_curl()?;
+    let call = Call::post_bytes(&[API.as_slice(), &["users", "import"]].concat(), read(&file)?.into());
     let call =
-        Call::post_bytes(&[API.as_slice(), &["users", "import"]].concat(), read(&file)?.into_bytes().into());
-    let call = listener.of(call.query("dryRun", dry_run.then_some(true)));
+        listener.of(call.query("dryRun", dry_run.then_some(true)).query("invite", invite.then_some(true)));
     let mut report: PeopleImport =
         data_of(&listener.client(context)?.text(&call).await.inspect_err(list_problems)?)?;
     while report.remaining > 0 {
@@ -59,6 +65,7 @@ pub(super) async fn run(
         ("updated", &report.updated),
         ("made an administrator", &report.promoted),
         ("deactivated", &report.deactivated),
+        ("invited", &report.invited),
     ] {
         logins.iter().try_for_each(|login| {
             output::line(&format!("{}: {would}{change}", output::shown(login, usize::MAX)))
@@ -70,6 +77,11 @@ pub(super) async fn run(
         report.updated.len(),
         report.unchanged
     ))?;
+    if !invite && !report.created.is_empty() {
+        output::talk(
+            "note: new people cannot sign in yet; import the file with --invite to mail their invitations",
+        );
+    }
     if !report.ignored_columns.is_empty() {
         output::talk(&format!(
             "ignored columns: {}",
@@ -98,9 +110,18 @@ fn list_problems(error: &ApiError) {
     }
 }
 
-fn read(file: &Path) -> Result<String, Failure> {
-    bowline_files::read_text(file).map_err(|error| {
-        Failure::usage(format!("cannot read {}: {error}", file.display()))
-            .next("in a spreadsheet, save the file as \"CSV UTF-8\"")
-    })
+/// The bytes as they were saved, because the node detects their encoding. `-` is standard input.
+fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    let unreadable = |problem: String| Failure::usage(format!("cannot read {}: {problem}", file.display()));
+    let source: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file).map_err(|error| unreadable(error.to_string()))?)
+    };
+    let mut bytes = Vec::new();
+    source.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| unreadable(error.to_string()))?;
+    if bytes.len() as u64 > TEXT_BYTES_MAX {
+        return Err(unreadable(format!("it is larger than {TEXT_BYTES_MAX} bytes")));
+    }
+    Ok(bytes)
 }

@@ -1,0 +1,74 @@
+//! The customer's step: a draft that is sent to a customer reaches review only through that person's confirmation.
+//!
+//! It works with every workflow, because the customer takes the requester's own step and signs it on the requester's behalf.
+//! The customer is an assignee whose name states that capacity, so every released verifier replays and shows these events.
+
+use std::collections::BTreeSet;
+
+use crate::caller::Caller;
+use crate::definition::Outcome;
+use crate::instance::{Instance, Named, Voter};
+use crate::objection::Objection;
+
+/// A person needs one of these roles to be a customer.
+pub(crate) const ROLES: [&str; 2] = ["CUSTOMER", "USER"];
+
+/// Ends the name in a customer's assignment. The node rejects every other assignment that has it.
+const CAPACITY: &str = " (as the customer)";
+
+/// The name under which a person is assigned as the customer.
+pub(crate) fn assigned_name(name: &str) -> String {
+    format!("{name}{CAPACITY}")
+}
+
+/// The person's own name, if the assignment is that of a customer.
+pub(crate) fn own_name(assigned_name: &str) -> Option<&str> {
+    assigned_name.strip_suffix(CAPACITY)
+}
+
+/// The customer whom a draft waits for: the one who was assigned last. Leaving the draft ends all assignments.
+pub(crate) fn awaited(instance: &Instance) -> Option<Named> {
+    if !instance.is_draft() {
+        return None;
+    }
+    instance.assignees.iter().rev().find_map(|assignee| {
+        let name = own_name(&assignee.name)?;
+        Some(Named { id: assignee.id, name: name.to_owned() })
+    })
+}
+
+/// Whether a vote under these rules is a step of the requester that a customer may take instead. An approval never is.
+pub(crate) fn is_step(instance: &Instance, voter: Voter<'_>, rules: &BTreeSet<usize>) -> bool {
+    rules.iter().all(|index| {
+        let rule = &instance.definition.transitions[*index];
+        let outcome = instance.analysis().outcome(rule.to_state);
+        matches!(outcome, None | Some(Outcome::Rejected | Outcome::Cancelled)) && !rule.needs_wallet
+    }) && rules.iter().any(|index| instance.is_own_step(&instance.definition.transitions[*index], voter))
+}
+
+impl Caller {
+    pub(crate) fn is_customer_of(&self, instance: &Instance) -> bool {
+        awaited(instance).is_some_and(|customer| customer.id == self.actor.id)
+    }
+
+    /// While a draft waits for its customer, they take only the requester's steps, and others can only close it.
+    pub(crate) fn check_customer_step(
+        &self,
+        instance: &Instance,
+        voter: Voter<'_>,
+        to_state: u8,
+        rules: &BTreeSet<usize>,
+    ) -> Result<(), Objection> {
+        let Some(customer) = awaited(instance) else { return Ok(()) };
+        if customer.id == self.actor.id {
+            if is_step(instance, voter, rules) {
+                return Ok(());
+            }
+            return Err(Objection::RestrictedTo("someone other than the customer"));
+        }
+        match instance.analysis().outcome(to_state) {
+            Some(Outcome::Rejected | Outcome::Cancelled) => Ok(()),
+            _ => Err(Objection::RestrictedTo("the assigned customer")),
+        }
+    }
+}

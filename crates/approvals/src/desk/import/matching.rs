@@ -1,0 +1,94 @@
+//! Finds the stored person whom a row of an import means: by login, or else by address.
+//!
+//! HR systems rarely know people's logins, and a leaver who is not recognized would stay active. Where a row could mean
+//! several people, it is an error, and nothing is guessed.
+
+use std::collections::HashMap;
+
+use crate::definition::Problem;
+use crate::people::{Person, lookalike_key, normalized};
+use crate::roster::RosterRow;
+
+pub(super) struct KnownPeople<'p> {
+    by_login: HashMap<String, &'p Person>,
+    /// Only addresses from an administrator or the OpenID provider count, because people choose their mailbox freely.
+    by_address: HashMap<String, Vec<&'p Person>>,
+    /// The addresses that people chose. They can only identify a leaver, so that choosing one gains nothing.
+    by_mailbox: HashMap<String, Vec<&'p Person>>,
+}
+
+impl<'p> KnownPeople<'p> {
+    pub(super) fn new(people: &'p [Person]) -> Self {
+        let mut by_login = HashMap::new();
+        let mut by_address: HashMap<String, Vec<&Person>> = HashMap::new();
+        let mut by_mailbox: HashMap<String, Vec<&Person>> = HashMap::new();
+        for person in people {
+            if let Some(mailbox) = &person.mailbox {
+                by_mailbox.entry(lookalike_key(&mailbox.email)).or_default().push(person);
+            }
+            by_login.insert(lookalike_key(person.sort_key()), person);
+            if let Some(email) = &person.email {
+                by_address.entry(lookalike_key(email)).or_default().push(person);
+            }
+        }
+        // A login that its owner gave up for OpenID may have been reused, and then means its new owner.
+        by_login.extend(people.iter().map(|person| (lookalike_key(&person.login), person)));
+        Self { by_login, by_address, by_mailbox }
+    }
+
+    /// Each row with its person. A row without a login gets its address as one; an ambiguous row becomes a problem.
+    pub(super) fn match_rows(
+        &self,
+        rows: Vec<RosterRow>,
+        problems: &mut Vec<Problem>,
+    ) -> Vec<(Option<&'p Person>, RosterRow)> {
+        let mut matched = Vec::with_capacity(rows.len());
+        for mut row in rows {
+            let address = row.email.clone().flatten().unwrap_or_default();
+            match self.find(&row, &lookalike_key(&address)) {
+                Ok(person) => {
+                    if row.login.is_empty() {
+                        row.login = normalized(&address);
+                    }
+                    matched.push((person, row));
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        matched
+    }
+
+    fn find(&self, row: &RosterRow, address: &str) -> Result<Option<&'p Person>, Problem> {
+        if let Some(person) = self.by_login.get(&lookalike_key(&row.login)) {
+            return Ok(Some(person));
+        }
+        let mut owners = self.by_address.get(address).cloned().unwrap_or_default();
+        if let Some(person) = self.by_login.get(address)
+            && !owners.iter().any(|owner| owner.id == person.id)
+        {
+            owners.push(person);
+        }
+        if owners.is_empty() && row.is_active == Some(false) {
+            owners = self.by_mailbox.get(address).cloned().unwrap_or_default();
+        }
+        // An address can be given to someone else after its owner has left.
+        if owners.iter().any(|owner| owner.is_active) {
+            owners.retain(|owner| owner.is_active);
+        }
+        match owners[..] {
+            [] => Ok(None),
+            // Under a new login, the row may be that successor, who must not inherit the account and its roles.
+            [former] if !former.is_active && !row.login.is_empty() && row.is_active != Some(false) => {
+                let login = former.sort_key();
+                let message =
+                    format!("belongs to the deactivated `{login}`; use that login, or remove its address");
+                Err(row.problem("email", message))
+            }
+            [owner] => Ok(Some(owner)),
+            [first, second, ..] => {
+                let logins = format!("`{}` and `{}`", first.sort_key(), second.sort_key());
+                Err(row.problem("email", format!("belongs to both {logins}; add a row with each login")))
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Routes of the customer's step: assignment, confirmation and rejection.
+//!
+//! Only the assigned customer confirms or rejects, and only while the draft waits for them. A confirmation leads to review,
+//! never to an approval.
+
+use axum::extract::State;
+use bowline_http::{Access, JsonBody, PathParams, Work, routes};
+use utoipa_axum::router::OpenApiRouter;
+use uuid::Uuid;
+
+use super::Assignment;
+use super::if_match::IfMatch;
+#[cfg(test)]
+use super::if_match::IfMatchHeader;
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::instance::Intent;
+use crate::listener::answer::{Answer, Done, done};
+use crate::listener::approval::Approval;
+#[cfg(test)]
+use crate::listener::description::StepRefusals;
+use crate::listener::steps::{Reason, take};
+use crate::objection::Objection;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(assign).into())
+        .routes(routes!(confirm).into())
+        .routes(routes!(reject).into())
+}
+
+/// Send a draft to a customer. From then on, only their confirmation submits it.
+///
+/// The person needs the role `CUSTOMER` or `USER`. A `role` is only asked to review it, as with `assign-approver`.
+#[utoipa::path(post, path = "/{id}/assign-customer", operation_id = "ask_customer", tag = "approvals",
+    request_body = Assignment,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
+async fn assign(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(assignment): JsonBody<Assignment>,
+) -> Answer<Approval> {
+    let Assignment { user_id: Some(customer_id), role: None } = assignment else {
+        return super::assign(State(desk), caller, access, PathParams(id), JsonBody(assignment)).await;
+    };
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let instance = Box::pin(desk.assign_customer(&caller, id, customer_id)).await?;
+    Ok(done(Approval::detailed(&caller, instance)))
+}
+
+/// Confirm a draft as its customer, which submits it for review.
+#[utoipa::path(post, path = "/{id}/customer/confirm", operation_id = "confirm_approval",
+    tag = "approvals", request_body = Reason,
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
+async fn confirm(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
+    JsonBody(Reason { comment, version }): JsonBody<Reason>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let reason = Reason { comment, version: if_match.or(version)? };
+    Box::pin(respond(&desk, &caller, id, reason, &[Intent::Submit])).await
+}
+
+/// Reject a draft as its customer. If the workflow has no rejection of a draft, this cancels it.
+#[utoipa::path(post, path = "/{id}/customer/reject", operation_id = "reject_approval", tag = "approvals",
+    request_body = Reason,
+    params(("id" = Uuid, Path, description = "The approval"), IfMatchHeader), responses(
+    (status = 200, description = "The updated approval", body = Done<Approval>), StepRefusals))]
+async fn reject(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    if_match: IfMatch,
+    JsonBody(Reason { comment, version }): JsonBody<Reason>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let reason = Reason { comment, version: if_match.or(version)? };
+    Box::pin(respond(&desk, &caller, id, reason, &[Intent::Reject, Intent::Cancel])).await
+}
+
+async fn respond(
+    desk: &Desk,
+    caller: &Caller,
+    id: Uuid,
+    reason: Reason,
+    intents: &[Intent],
+) -> Answer<Approval> {
+    let instance = desk.instance_at(caller, id, reason.version).await?;
+    if !caller.is_customer_of(&instance) {
+        let objection = Objection::RestrictedTo("the customer whom the draft waits for");
+        return Err(caller.objected(&objection, &instance));
+    }
+    let instance = take(desk, caller, instance, reason, intents).await?;
+    Ok(done(Approval::detailed(caller, instance)))
+}

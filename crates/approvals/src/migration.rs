@@ -1,0 +1,197 @@
+//! People and passwords that come from CEWCE, and what the node remembers so that an import can run again.
+//!
+//! A later run applies only what changed in the source since the previous one, so it undoes no change that was made here.
+//! Nothing in this file reads or writes a database.
+
+use std::num::NonZeroU32;
+
+use bowline_types::AgentId;
+use bowline_ves::Hash;
+pub use bowline_workflow::MACHINE;
+pub use bowline_workflow::definition::is_role;
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
+use serde::{Deserialize, Serialize};
+
+use crate::passwords::hash_of_token;
+use crate::people::Person;
+use crate::record::Roles;
+
+/// No hash of this node starts with it, because those are Base64.
+const STORED_PREFIX: &str = "$pbkdf2-sha512$";
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(10_000).unwrap();
+const HASH_BYTES: usize = 64;
+const SALT_CHARS_MAX: usize = 128;
+
+/// A password as CEWCE hashes it: PBKDF2 with HMAC-SHA-512. The salt is used as text, although it looks like hex.
+#[derive(Clone, PartialEq, Eq)]
+pub struct LegacyPassword {
+    salt: String,
+    hash: Vec<u8>,
+}
+
+/// A person as the source has them now.
+#[derive(Debug, Clone)]
+pub struct MigratedPerson {
+    /// The same in every run.
+    pub id: AgentId,
+    /// An address, or a wallet's public key.
+    pub login: String,
+    /// The display name.
+    pub name: String,
+    /// The address for notifications.
+    pub email: Option<String>,
+    /// The roles.
+    pub roles: Roles,
+    /// Whether the person may sign in.
+    pub is_active: bool,
+    /// None if the person must be invited, or signs in with a wallet.
+    pub password: Option<LegacyPassword>,
+}
+
+/// What an import does with one person or workflow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationChange {
+    /// It is new.
+    Created,
+    /// It follows a change in the source.
+    Updated,
+    /// It stays as it is.
+    Unchanged,
+    /// It cannot be imported; the notes say why.
+    Rejected,
+}
+
+/// The result for one person or workflow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Migrated {
+    /// What happens to it.
+    pub change: MigrationChange,
+    /// How it differs from the source afterwards.
+    pub notes: Vec<String>,
+}
+
+/// A person as the previous run found them in the source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    name: String,
+    email: Option<String>,
+    roles: Roles,
+    is_active: bool,
+    /// The digest of the source's hash, which is not kept after its first use.
+    source_password: Option<Hash>,
+    /// The digest of the hash under which the same password is stored here.
+    stored_password: Option<Hash>,
+    /// Whether the import deactivated the person, and so may activate them again.
+    has_deactivated: bool,
+}
+
+impl LegacyPassword {
+    /// Reads `SALT:HASH`, in which the hash is hex.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (salt, hash) = text.split_once(':')?;
+        let hash = hex::decode(hash).ok()?;
+        let is_valid = (1..=SALT_CHARS_MAX).contains(&salt.len()) && hash.len() == HASH_BYTES;
+        is_valid.then(|| Self { salt: salt.to_owned(), hash })
+    }
+
+    /// Takes a core for some milliseconds.
+    pub fn matches(&self, password: &str) -> bool {
+        pbkdf2::verify(PBKDF2_HMAC_SHA512, ITERATIONS, self.salt.as_bytes(), password.as_bytes(), &self.hash)
+            .is_ok()
+    }
+
+    pub(crate) fn of_stored(stored: &str) -> Option<Self> {
+        Self::parse(stored.strip_prefix(STORED_PREFIX)?)
+    }
+
+    pub(crate) fn stored(&self) -> String {
+        format!("{STORED_PREFIX}{}:{}", self.salt, hex::encode(&self.hash))
+    }
+}
+
+impl std::fmt::Debug for LegacyPassword {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("LegacyPassword")
+    }
+}
+
+impl Migrated {
+    pub(crate) fn rejected(problem: impl Into<String>) -> Self {
+        Self { change: MigrationChange::Rejected, notes: vec![problem.into()] }
+    }
+}
+
+impl Origin {
+    pub(crate) fn of(source: &MigratedPerson) -> Self {
+        let password = source.password.as_ref().map(|password| hash_of_token(&password.stored()));
+        Self {
+            name: source.name.clone(),
+            email: source.email.clone(),
+            roles: source.roles.clone(),
+            is_active: source.is_active,
+            source_password: password,
+            stored_password: password,
+            has_deactivated: !source.is_active,
+        }
+    }
+
+    /// Records that the imported password is now stored under this hash.
+    pub(crate) fn rehashed(&mut self, hash: &str) {
+        self.stored_password = Some(hash_of_token(hash));
+    }
+
+    /// Applies the source's changes since this state to a person, except to what was changed here too. Returns the
+    /// attributes in which the person then differs from the source.
+    pub(crate) fn catch_up(&self, person: &mut Person, source: &MigratedPerson) -> Vec<&'static str> {
+        let mut next = Self::of(source);
+        if person.name == self.name {
+            person.name.clone_from(&source.name);
+        }
+        if person.email == self.email {
+            person.email.clone_from(&source.email);
+        }
+        person.roles.retain(|role| source.roles.contains(role) || !self.roles.contains(role));
+        person.roles.extend(source.roles.difference(&self.roles).cloned());
+
+        next.has_deactivated = self.has_deactivated && !person.is_active;
+        if self.is_active && !source.is_active && person.is_active {
+            person.is_active = false;
+            next.has_deactivated = true;
+        } else if source.is_active && next.has_deactivated {
+            person.is_active = true;
+            next.has_deactivated = false;
+        }
+
+        // Linking an OpenID identity removes the password, and a new one must not return.
+        let has_imported_password = person.password.as_deref().map(hash_of_token) == self.stored_password
+            && person.original_login.is_none();
+        if has_imported_password && next.source_password != self.source_password {
+            person.password = source.password.as_ref().map(LegacyPassword::stored);
+        } else {
+            next.stored_password = self.stored_password;
+        }
+        person.origin = Some(Box::new(next));
+
+        let compared = [
+            ("name", person.name == source.name),
+            ("address", person.email == source.email),
+            ("roles", person.roles == source.roles),
+            ("status", person.is_active == source.is_active),
+            ("password", has_imported_password),
+        ];
+        compared.into_iter().filter(|(_, is_equal)| !is_equal).map(|(attribute, _)| attribute).collect()
+    }
+
+    /// The person as a source that has deleted them.
+    pub(crate) fn deleted(&self, person: &Person) -> MigratedPerson {
+        MigratedPerson {
+            id: person.id,
+            login: person.sort_key().to_owned(),
+            name: self.name.clone(),
+            email: self.email.clone(),
+            roles: self.roles.clone(),
+            is_active: false,
+            password: None,
+        }
+    }
+}
