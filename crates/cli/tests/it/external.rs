@@ -24,6 +24,7 @@ on_both! {
         a_session_follows_the_current_grants,
     }
     approvals_faults {
+        a_record_that_someone_else_moved_gets_no_more_calls,
         what_a_chain_takes_back_is_registered_again,
     }
     roles {

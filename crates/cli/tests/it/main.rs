@@ -22,6 +22,7 @@ mod approvals;
 mod approvals_chain;
 mod approvals_cli;
 mod approvals_contract;
+mod approvals_customers;
 mod approvals_decisions;
 mod approvals_faults;
 mod approvals_identity;
@@ -30,6 +31,7 @@ mod approvals_messages;
 mod approvals_paths;
 mod approvals_people;
 mod approvals_permissions;
+mod approvals_recordings;
 mod approvals_upgrade;
 mod author;
 mod automatic;
@@ -102,6 +104,10 @@ mod follow;
 mod full;
 mod health_check;
 mod hostile;
+mod import_erc_8004;
+mod import_sidecar;
+mod import_source;
+mod import_stateset;
 mod inbound;
 mod isolation;
 mod key_commands;
@@ -115,6 +121,7 @@ mod node;
 mod node_events;
 mod offline;
 mod operations;
+mod original_settings;
 mod outage;
 mod pressure;
 mod procedures;
@@ -195,6 +202,7 @@ mod deployments;
 mod erasure;
 mod external;
 mod feature_levels;
+mod import_cewce;
 mod mixed_releases;
 mod of_agents;
 mod of_backups;
@@ -202,6 +210,8 @@ mod of_casper;
 mod of_chain;
 mod of_cluster;
 mod of_compatibility;
+mod of_imports;
+mod of_originals;
 mod released_actions;
 mod retention;
 mod rewinds;
@@ -297,6 +307,15 @@ on_both! {
         a_batch_outlives_its_reader_and_the_node,
         readers_of_many_types_hold_no_event_of_each,
         a_person_reads_through_a_consumer,
+    }
+    approvals_customers {
+        only_the_customer_confirms_and_never_approves,
+        a_customer_rejects_or_is_replaced,
+        legacy_routes_keep_their_meaning,
+    }
+    approvals_recordings {
+        an_approval_is_recorded_once_across_a_crash,
+        unapproved_outcomes_are_recorded_on_request,
     }
     approvals_faults {
         a_killed_node_tells_of_each_step_when_it_is_back,

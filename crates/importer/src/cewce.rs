@@ -1,0 +1,137 @@
+//! Imports people, their roles and the published templates from CEWCE's PostgreSQL database.
+//!
+//! Each organization with people becomes one here. CEWCE's registration adds a person to none, so those people join the default
+//! organization. Every user of CEWCE can use every template, so each organization gets all of them.
+
+mod people;
+mod schema;
+mod templates;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bowline_approvals::migration::{Migrated, MigrationChange};
+use bowline_approvals::{Desk, Refusal};
+use bowline_types::TenantId;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use crate::source::Source;
+use crate::{Import, ImportError, Report};
+
+/// The prefix of the marks that list the organizations of earlier runs.
+const ORGANIZATION_MARK: &str = "organization/";
+/// The slug of the organization that CEWCE's migrations create.
+const DEFAULT_SLUG: &str = "default";
+
+const DIFFERENCES: [&str; 5] = [
+    "People, organizations and templates get new IDs, and everyone signs in again.",
+    "Nobody can approve their own request. A template's roles decide who approves; CEWCE let every APPROVER, \
+     SENIOR_APPROVER, MANAGER and ADMIN decide.",
+    "MANAGER, VIEWER and custom roles have only the rights that a workflow's transitions give them.",
+    "Every state has its own deadline of `slaDays`, and nothing escalates until a state has `escalateTo`.",
+    "Only administrators add people and reset passwords; there is no self-registration.",
+];
+
+#[derive(Debug, Clone, Deserialize)]
+struct Organization {
+    id: String,
+    slug: String,
+    is_active: bool,
+    created_at: String,
+}
+
+impl Organization {
+    /// The seeds give every installation the same IDs, so the time tells two installations apart.
+    fn tenant_id(&self) -> TenantId {
+        let name = format!("cewce/organization/{}/{}", self.id, self.created_at);
+        TenantId::new(Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes()))
+    }
+}
+
+pub(crate) async fn run(import: &mut Import<'_>) -> Result<(), ImportError> {
+    let desk: Option<Arc<Desk>> = import.automation.ports().optional();
+    let desk = desk.ok_or_else(|| ImportError::Target("this node has no approvals".to_owned()))?;
+    let mut source = Source::open(&import.options.source).await?;
+    schema::compare(import, &mut source).await?;
+    let mut organizations: Vec<Organization> = read(&mut source, &mut import.report, "organizations").await?;
+    if organizations.is_empty() {
+        let id = source.database().to_owned();
+        let slug = DEFAULT_SLUG.to_owned();
+        organizations.push(Organization { id, slug, is_active: true, created_at: String::new() });
+    }
+    // The first one is the default organization.
+    organizations.sort_by_key(|one| (one.slug != DEFAULT_SLUG, one.created_at.clone()));
+    let mut members = people::read_members(import, &mut source, &organizations).await?;
+    let templates =
+        templates::read_templates(&mut source, &mut import.report, desk.registers_on_chain()).await?;
+
+    let mut earlier: BTreeMap<String, String> = import.marks(ORGANIZATION_MARK).await?;
+    for organization in &organizations {
+        let Some(members) = members.remove(&organization.id) else { continue };
+        let tenant_id = organization.tenant_id();
+        earlier.remove(&tenant_id.to_string());
+        import.record_origin(tenant_id, &source.description(None)).await?;
+        import.set_mark(&format!("{ORGANIZATION_MARK}{tenant_id}"), source.database()).await?;
+        import.report.difference(format!("Organization `{}` has the ID {tenant_id}.", organization.slug));
+        people::write(import, &desk, tenant_id, members).await?;
+        templates::write(import, &desk, tenant_id, &templates).await?;
+    }
+    // These have lost their last member since an earlier run from the same database.
+    for (tenant_id, _) in earlier.iter().filter(|(_, database)| *database == source.database()) {
+        if let Ok(tenant_id) = tenant_id.parse() {
+            people::write(import, &desk, tenant_id, Vec::new()).await?;
+        }
+    }
+
+    import.report.differences.extend(DIFFERENCES.map(str::to_owned));
+    // What concerns a person or a template is found once for each organization.
+    let mut seen = BTreeSet::new();
+    import.report.differences.retain(|difference| seen.insert(difference.clone()));
+    import.report.problems.dedup();
+    if import.config.approvals.address.is_none() {
+        import
+            .report
+            .next_steps
+            .push("Set `approvals.address` to the address that CEWCE listened on.".to_owned());
+    }
+    Ok(())
+}
+
+/// The readable rows of a table. The others are named in the report.
+async fn read<T: DeserializeOwned>(
+    source: &mut Source,
+    report: &mut Report,
+    table: &str,
+) -> Result<Vec<T>, ImportError> {
+    let rows = source.rows(&format!("SELECT * FROM {table} ORDER BY id")).await?;
+    Ok(rows.iter().filter_map(|row| row.parse_or_report(report, table, &["id"])).collect())
+}
+
+/// A row of the source, as the report names it.
+struct Item<'i> {
+    table: &'static str,
+    /// The heading of its count.
+    kind: &'static str,
+    id: &'i str,
+    /// Begins a sentence, such as "Person `ann`".
+    label: String,
+}
+
+impl Item<'_> {
+    fn report(&self, report: &mut Report, result: Migrated) {
+        if result.change == MigrationChange::Rejected {
+            let cause = format!("{}: {}", self.label, result.notes.join("; "));
+            return report.problem(self.table, format!("id={}", self.id), cause);
+        }
+        report.count(self.kind, result.change != MigrationChange::Unchanged);
+        for note in result.notes {
+            report.difference(format!("{}: {note}.", self.label));
+        }
+    }
+}
+
+fn failed(refusal: Refusal) -> ImportError {
+    ImportError::Target(refusal.message().to_owned())
+}
