@@ -87,6 +87,7 @@ pub use payloads::{PayloadFacts, PayloadRange, PayloadStore, PayloadSum, Payload
 pub use postgres::copy::{
     PostgresRestore, RestoreObstacle, RestoreTarget, TableLayout, TableLoad, restored_by,
 };
+pub use postgres::sessions::connect_once;
 pub use postgres::{PostgresConfig, PostgresStore};
 pub use rescans::{RescanStore, SourceRescan};
 pub use schemas::SchemaStore;
@@ -115,6 +116,7 @@ pub mod continuity;
 pub mod entities;
 pub mod erasures;
 pub mod features;
+pub mod history;
 pub mod key_bundles;
 pub mod key_rotations;
 pub mod key_successions;

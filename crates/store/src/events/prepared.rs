@@ -23,6 +23,7 @@ pub struct PreparedBatch {
     pub(crate) keys_epoch: u64,
     pub(crate) signer: Arc<SequencerSigner>,
     pub(crate) now: Timestamp,
+    pub(crate) source: Source,
     pub(crate) plan: Plan,
 }
 
@@ -182,7 +183,7 @@ impl Unwritten {
     ) -> Result<Decision, StoreError> {
         earlier.iter().for_each(|effects| effects.apply(batch, &mut known));
         let before = known.counters.clone();
-        let mut sequenced = sequence(batch, known, signer, now, Source::Client)?;
+        let mut sequenced = sequence(batch, known, signer, now, &Source::Client)?;
         let effects = Arc::new(Effects::of(batch, &mut sequenced));
         self.add(&effects);
         let relies_on = earlier.iter().map(|effects| Arc::clone(&effects.is_written)).collect();

@@ -5,6 +5,7 @@
 //! invariants 2 and 3: numbers are dense, and only this function assigns them.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use bowline_types::{CommandId, EventId, StreamId, Timestamp};
 use bowline_ves::{
@@ -13,6 +14,7 @@ use bowline_ves::{
 use rayon::prelude::*;
 
 use crate::events::records::{AppendOutcome, AppendReport, KnownEvent};
+use crate::history::OriginalPlace;
 use crate::{StoreError, StoredReceipt};
 
 /// The line makes no larger group while several tenants append, so sealing takes no core from a neighbour.
@@ -54,12 +56,14 @@ pub(crate) struct Row {
 }
 
 /// The origin of a batch's events, which decides how they are judged and whether their receipts are signed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A client's: each event is judged by itself, and gets its receipt.
     Client,
     /// A chain's, in a step that was not taken before: all are new, or nothing is written. Receipts stay unsigned.
     Chain,
+    /// Another sequencer's, with one place for each event. All are new and get their places, or nothing is written.
+    History(Arc<[OriginalPlace]>),
 }
 
 /// The decision about a batch.
@@ -97,13 +101,13 @@ struct Assigned {
     sequenced_at: Timestamp,
 }
 
-/// Decides a batch, in its order. It fails only on a chain's.
+/// Decides a batch, in its order. It fails only on a chain's or on history.
 pub(crate) fn sequence(
     batch: &[VerifiedEvent],
     mut known: Known,
     signer: &SequencerSigner,
     now: Timestamp,
-    source: Source,
+    source: &Source,
 ) -> Result<Sequenced, StoreError> {
     let mut assigned: Vec<Assigned> = Vec::with_capacity(batch.len());
     let mut in_batch: HashMap<(StreamId, EventId), usize> = HashMap::with_capacity(batch.len());
@@ -112,15 +116,24 @@ pub(crate) fn sequence(
         known.counters.entry(event.envelope.stream).or_insert(Counter { current: 0, updated_at: now });
         let earlier = in_batch.get(&(event.envelope.stream, event.envelope.event_id));
         let earlier = earlier.map(|row: &usize| (*row, &batch[assigned[*row].index]));
-        let verdict = judge(event, &known, earlier, signer).unwrap_or_else(|| {
+        let mut verdict = judge(event, &known, earlier, signer);
+        let mut time = now;
+        match source {
+            Source::History(places) => {
+                time = original_time(event, places.get(index), verdict.is_some(), &known)?;
+            }
+            // History is exempt: its sequencer has checked the version, possibly by another count.
+            Source::Client | Source::Chain => verdict = verdict.or_else(|| check_base_version(event, &known)),
+        }
+        let verdict = verdict.unwrap_or_else(|| {
             in_batch.insert((event.envelope.stream, event.envelope.event_id), assigned.len());
-            assigned.push(assign(index, event, &mut known, now));
+            assigned.push(assign(index, event, &mut known, time));
             Verdict::Accept(assigned.len() - 1)
         });
         verdicts.push(verdict);
     }
     let (receipts, outcomes) = match source {
-        Source::Client => {
+        Source::Client | Source::History(_) => {
             let receipts = seal(batch, &assigned, signer);
             let outcomes = outcomes(verdicts, &receipts);
             (receipts.into_iter().map(StoredReceipt::from).collect(), outcomes)
@@ -186,9 +199,31 @@ fn judge(
     {
         return Some(reject(Rejection::DuplicateCommandId));
     }
-    let expected = envelope.base_version?;
+    None
+}
+
+fn check_base_version(event: &VerifiedEvent, known: &Known) -> Option<Verdict> {
+    let expected = event.envelope.base_version?;
     let actual = known.entity_versions.get(&entity_key(event)).copied().unwrap_or(0);
     (expected != actual).then(|| reject(Rejection::VersionConflict { expected, actual }))
+}
+
+/// The time of an event of history, provided that it is about to get its original number.
+fn original_time(
+    event: &VerifiedEvent,
+    place: Option<&OriginalPlace>,
+    is_duplicate: bool,
+    known: &Known,
+) -> Result<Timestamp, StoreError> {
+    let (stream, event_id) = (event.envelope.stream, event.envelope.event_id);
+    let next = known.counters.get(&stream).map_or(0, |counter| counter.current) + 1;
+    let problem = match place {
+        _ if is_duplicate => "repeats the event ID or command ID of an earlier event".to_owned(),
+        Some(place) if place.sequence_number == next => return Ok(place.sequenced_at),
+        Some(place) => format!("has number {}, but the stream continues at {next}", place.sequence_number),
+        None => "has no original number".to_owned(),
+    };
+    Err(StoreError::Internal(format!("event {event_id} of stream {stream} {problem}")))
 }
 
 fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp) -> Assigned {

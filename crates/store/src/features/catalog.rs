@@ -113,6 +113,12 @@ impl Feature {
     pub const PREPARED_REQUESTS: Self = Self { name: "prepared_requests", since: LEVEL_4 };
     /// API keys that can only call named actions. Version 0.4.0 would report them as damaged.
     pub const CALL_KEYS: Self = Self { name: "call_keys", since: LEVEL_4 };
+    /// Data from another product. Version 0.4.0 would run triggers on its history, and reject its credentials.
+    pub const IMPORTED_HISTORY: Self = Self { name: "imported_history", since: LEVEL_4 };
+    /// Trigger conditions that keep one state for all agents.
+    pub const SHARED_CONDITION_STATE: Self = Self { name: "shared_condition_state", since: LEVEL_4 };
+    /// A draft that waits for its customer. Version 0.4.0 would let the requester submit it.
+    pub const APPROVAL_CUSTOMERS: Self = Self { name: "approval_customers", since: LEVEL_4 };
     /// An operator has given up rolling back.
     pub const FINALIZED: Self = Self { name: "finalized", since: Release::CURRENT };
 

@@ -56,7 +56,10 @@ fn parse_url(url: &str) -> Result<PgConnectOptions, StoreError> {
 }
 
 /// Opens one connection without a store. It has the server's default settings.
-pub(crate) async fn connect_once(url: &str, application_name: &str) -> Result<PgConnection, StoreError> {
+///
+/// # Errors
+/// The URL is invalid, or the server is unreachable or rejects the login.
+pub async fn connect_once(url: &str, application_name: &str) -> Result<PgConnection, StoreError> {
     open_relay(url, application_name, BULK_SILENCE_MAX)?.connect().await.map_err(|error| refuse(&error))
 }
 

@@ -103,10 +103,10 @@ impl Append {
     async fn known(&self, pool: &PgPool, slot: &ConnectionSlot) -> sqlx::Result<Known> {
         let streams = self.streams();
         let mut taken = slot.acquire(pool).await?;
-        let mut found = known(&mut taken.connection, &self.batch, &streams, self.source).await?;
+        let mut found = known(&mut taken.connection, &self.batch, &streams, &self.source).await?;
         if found.counters.len() < streams.len() {
             create_streams(&mut taken.connection, &streams, self.now).await?;
-            found = known(&mut taken.connection, &self.batch, &streams, self.source).await?;
+            found = known(&mut taken.connection, &self.batch, &streams, &self.source).await?;
         }
         slot.keep(pool, taken);
         Ok(found)
@@ -167,7 +167,7 @@ impl Append {
         if lock_counters(transaction, streams).await.map_err(|e| refuse(&e))? < streams.len() as u64 {
             return Ok(None);
         }
-        let known = known(transaction, &self.batch, streams, self.source).await.map_err(|e| refuse(&e))?;
+        let known = known(transaction, &self.batch, streams, &self.source).await.map_err(|e| refuse(&e))?;
         let read = known.counters.clone();
         let sequenced = self.sequence(known).await?;
         self.gate.admit(&sequenced)?;
@@ -191,8 +191,8 @@ impl Append {
     /// Decides and signs, away from the threads that serve connections.
     async fn sequence(&self, known: Known) -> Result<Sequenced, StoreError> {
         let (batch, signer, now) = (Arc::clone(&self.batch), Arc::clone(&self.signer), self.now);
-        let source = self.source;
-        tokio::task::spawn_blocking(move || sequence(&batch, known, &signer, now, source))
+        let source = self.source.clone();
+        tokio::task::spawn_blocking(move || sequence(&batch, known, &signer, now, &source))
             .await
             .map_err(|e| StoreError::Internal(e.to_string()))?
     }

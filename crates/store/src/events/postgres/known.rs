@@ -29,7 +29,7 @@ pub(super) async fn known(
     connection: &mut PgConnection,
     batch: &[VerifiedEvent],
     streams: &BTreeSet<StreamId>,
-    source: Source,
+    source: &Source,
 ) -> sqlx::Result<Known> {
     let (tenants, stores) = columns(streams);
     let entities: BTreeSet<EntityKey> = batch.iter().map(entity_key).collect();
@@ -39,7 +39,7 @@ pub(super) async fn known(
         .filter_map(|e| e.envelope.command_id.map(|command| (e.envelope.stream, command)))
         .collect();
     let sql = known_sql();
-    let looked_up = if source == Source::Client { batch } else { &[] };
+    let looked_up = if *source == Source::Chain { &[] } else { batch };
     let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(tenants)
         .bind(stores)

@@ -42,14 +42,14 @@ impl EventStore for PostgresStore {
             // The writing locks first, or says why it fails.
             _ => self.unwritten.leave_open(&events, false),
         };
-        PreparedBatch { events, keys_epoch, signer: append.signer, now, plan }
+        PreparedBatch { events, keys_epoch, signer: append.signer, now, source: Source::Client, plan }
     }
 
     async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
         let began = Instant::now();
-        let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
+        let PreparedBatch { events, keys_epoch, signer, now, source, plan } = prepared;
         let gate = Arc::clone(&self.continuity);
-        let append = Append { batch: events, keys_epoch, signer, now, source: Source::Client, gate };
+        let append = Append { batch: events, keys_epoch, signer, now, source, gate };
         let appended = append.run(self.pool()?, &self.writing, plan, &self.contention).await;
         if let Err(StoreError::KeysChanged { epoch }) = &appended {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);

@@ -29,7 +29,7 @@ pub(crate) fn append(
     filter: &IdFilter,
     prepared: PreparedBatch,
 ) -> Result<AppendReport, Failure> {
-    let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
+    let PreparedBatch { events, keys_epoch, signer, now, source, plan } = prepared;
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let sequenced = match plan {
         Plan::Decided(decision) if stands(&transaction, &decision)? => {
@@ -40,8 +40,8 @@ pub(crate) fn append(
             decision.sequenced
         }
         _ => {
-            let known = known(&transaction, &events, Source::Client, Some(filter))?;
-            let sequenced = sequence(&events, known, &signer, now, Source::Client)?;
+            let known = known(&transaction, &events, &source, Some(filter))?;
+            let sequenced = sequence(&events, known, &signer, now, &source)?;
             gate.admit(&sequenced)?;
             write(&transaction, heard, &events, keys_epoch, &sequenced, now)?;
             finish(transaction)?;
@@ -92,8 +92,8 @@ pub(crate) fn append_within(
     signer: &SequencerSigner,
     now: Timestamp,
 ) -> Result<(), Failure> {
-    let known = known(transaction, &events, Source::Chain, None)?;
-    let sequenced = sequence(&events, known, signer, now, Source::Chain)?;
+    let known = known(transaction, &events, &Source::Chain, None)?;
+    let sequenced = sequence(&events, known, signer, now, &Source::Chain)?;
     gate.admit(&sequenced)?;
     write(transaction, heard, &events, keys_epoch, &sequenced, now)
 }
@@ -143,14 +143,14 @@ fn commit_failed(error: rusqlite::Error) -> Failure {
 pub(crate) fn known(
     transaction: &Transaction<'_>,
     batch: &[VerifiedEvent],
-    source: Source,
+    source: &Source,
     filter: Option<&IdFilter>,
 ) -> Result<Known, Failure> {
     let mut known = Known::default();
     // Of each stream that is there: its number, whether it has archived events, and bits that have all of its ids.
     let mut streams = HashMap::new();
     let mut entry_of_id = transaction.prepare_cached(&ids::entries(ids::OF_EVENT))?;
-    let are_new = source == Source::Chain
+    let are_new = *source == Source::Chain
         && batch.first().is_some_and(|first| ids::has_one_level(first.envelope.stream));
     let mut version_of_entity = transaction.prepare_cached(
         "SELECT entity_version FROM ves_events

@@ -34,7 +34,7 @@ impl EventStore for SqliteStore {
     ) -> PreparedBatch {
         let (events, now) = (Arc::new(events), self.continuity.receipt_time(now));
         let plan = self.plan(&events, &signer, now).await;
-        PreparedBatch { events, keys_epoch, signer, now, plan }
+        PreparedBatch { events, keys_epoch, signer, now, source: Source::Client, plan }
     }
 
     async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
@@ -110,7 +110,7 @@ impl SqliteStore {
         let filter = self.id_filter.clone();
         let decide = move |connection: &mut Connection| {
             // All of it is read as of one moment, and the log is free again before anything is signed.
-            let known = append::known(&connection.transaction()?, &events, Source::Client, Some(&filter))?;
+            let known = append::known(&connection.transaction()?, &events, &Source::Client, Some(&filter))?;
             Ok(unwritten.decide(&events, known, earlier, &signer, now)?)
         };
         match self.deciding.run(decide).await {

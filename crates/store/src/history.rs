@@ -1,0 +1,51 @@
+//! Appends events that another sequencer has already ordered.
+//!
+//! They take the ordinary write path, but keep their numbers and times. A batch is written whole or not at all, so an event
+//! that a client appends in between can stop an import and can never shift its numbers.
+
+use std::sync::Arc;
+
+use bowline_types::Timestamp;
+use bowline_ves::SequencerSigner;
+
+use crate::events::sequencing::Source;
+use crate::{Engine, EventStore as _, PreparedBatch, StoreError, VerifiedBatch};
+
+/// Where and when the original sequencer put an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OriginalPlace {
+    /// Its number, which MUST be the stream's next one.
+    pub sequence_number: u64,
+    /// Its time. As in any stream, a time before the previous event's is raised to that.
+    pub sequenced_at: Timestamp,
+}
+
+/// Writes a batch durably, with one place for each event. Base versions are stored and not checked.
+///
+/// # Errors
+/// As [`crate::EventStore::write`]. [`StoreError::Internal`] names an event that is a duplicate or would get another number.
+pub async fn append(
+    engine: &Engine,
+    batch: VerifiedBatch,
+    places: Vec<OriginalPlace>,
+    signer: Arc<SequencerSigner>,
+) -> Result<(), StoreError> {
+    let Some(first) = places.first().copied() else { return Ok(()) };
+    let unwritten = match engine {
+        Engine::Sqlite(store) => &store.unwritten,
+        Engine::Postgres(store) => &store.unwritten,
+    };
+    let prepared = PreparedBatch {
+        plan: unwritten.leave_open(&batch.events, false),
+        events: Arc::new(batch.events),
+        keys_epoch: batch.keys_epoch,
+        signer,
+        now: first.sequenced_at,
+        source: Source::History(places.into()),
+    };
+    match engine {
+        Engine::Sqlite(store) => store.write(prepared).await?,
+        Engine::Postgres(store) => store.write(prepared).await?,
+    };
+    Ok(())
+}
