@@ -3,7 +3,7 @@
 //! An import is announced before its first event. It covers the events that its stream receives afterwards and that were
 //! created no later than its newest one, so live traffic continues and an interrupted import needs no cleanup.
 
-use bowline_store::StoreError;
+use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,6 +12,12 @@ use crate::{ActionError, Journal, NewEvent, names};
 
 const ENTITY_TYPE: &str = names::IMPORT;
 const PAGE_EVENTS: usize = 500;
+
+/// Whether an event is another product's history, or a record of its import. No trigger may match it.
+pub fn is_imported_history(event: &StoredEvent) -> bool {
+    event.receipt.sequencer_id == names::IMPORT_SEQUENCER
+        || event.envelope.stream.store_id == names::IMPORTS_STORE
+}
 
 #[derive(Serialize, Deserialize)]
 struct Import {

@@ -30,6 +30,7 @@ pub use bowline_records::{CausedBy, EventRef, Initiator, Link, call, is_bookkeep
 pub use eraser::CopyEraser;
 pub use evm_log::EvmLog;
 pub use gate::STORY_IS_CANCELLED;
+pub use imports::is_imported_history;
 pub use journal::{Journal, NewEvent};
 pub use lineage::{Provenance, TIMER_INITIATOR};
 pub use ports::{Port, PortError, Ports};

@@ -249,6 +249,26 @@ impl Commitments {
         Err(CommitError::Raced)
     }
 
+    /// Stores another sequencer's commitment with its ID and time, if the stream's events and chain give the same one.
+    /// Returns whether they do. The stream MUST have all events of the range.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn import(&self, original: &Commitment) -> Result<bool, StoreError> {
+        let (stream, start, end) = (original.stream, original.sequence_start, original.sequence_end);
+        let Ok((computed, upper)) = self.seal_leaves(stream, start, end, original.prev_state_root).await?
+        else {
+            return Ok(false);
+        };
+        let computed =
+            Commitment { batch_id: original.batch_id, committed_at: original.committed_at, ..computed };
+        if computed != *original {
+            return Ok(false);
+        }
+        let inserted = self.store.insert_commitment(computed, upper, CommitmentOrigin::Client).await?;
+        Ok(inserted == InsertCommitment::Inserted)
+    }
+
     /// The commitment of an earlier, equal request.
     async fn existing(
         &self,

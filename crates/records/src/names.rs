@@ -3,6 +3,7 @@
 //! They are part of the stored format and of proof bundles, and never change.
 
 use bowline_types::{AgentId, StoreId};
+use uuid::Uuid;
 
 /// Each organization's record of contract calls, messages and delivery outcomes. Clients cannot write to it.
 pub const JOURNAL_STORE: StoreId = StoreId::from_bytes(id(*b"action"));
@@ -18,6 +19,11 @@ pub const APPROVALS_STORE: StoreId = StoreId::from_bytes(id(*b"approv"));
 pub const APPROVALS_SIGNER: AgentId = AgentId::from_bytes(id(*b"clock\0"));
 /// The store of agents' lifecycle events and audited messages.
 pub const AGENTS_STORE: StoreId = StoreId::from_bytes(id(*b"agents"));
+/// The store of the records that say where imported data came from.
+pub const IMPORTS_STORE: StoreId = StoreId::from_bytes(id(*b"import"));
+/// The `sequencer_id` in the receipt of an event that another product ordered. The node signed such a receipt at the import,
+/// and only repeats the other product's number and time.
+pub const IMPORT_SEQUENCER: Uuid = Uuid::from_bytes(id(*b"import"));
 
 /// A message for an agent.
 pub const MESSAGE_ISSUED: &str = "agent.message_issued";

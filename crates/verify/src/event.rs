@@ -301,6 +301,9 @@ fn report_receipt(
 ) -> Result<(), Error> {
     report.sequencer(&signer_of(receipt, signing_hash, policy)?, policy);
     let Receipt { sequence_number, sequenced_at, .. } = receipt;
+    if receipt.sequencer_id == bowline_records::names::IMPORT_SEQUENCER {
+        report.not_proven(crate::times::IMPORTED);
+    }
     match signing_hash {
         Some(_) => report.found(
             "The sequencer signed the event's sequence number and timestamp",

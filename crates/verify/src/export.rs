@@ -22,7 +22,7 @@ use crate::event::{AMBIGUITY, describe_erasure};
 use crate::lines::Lines;
 use crate::pins::{Match, PinMatches};
 use crate::report::{Position, UNSIGNED_ROOTS, position_of};
-use crate::times::TimeCheck;
+use crate::times::{IMPORTED, TimeCheck};
 use crate::witnessed::ExportCheckpoint;
 use crate::{Error, ErrorCode, Policy, Report, checkpoint};
 
@@ -284,6 +284,9 @@ impl ExportLines {
         let mut report = export.report(policy)?;
         report.pin_matches.merge(self.pin_matches);
         report.add_checkpoint(checkpoint.as_ref(), policy)?;
+        if self.receipt_keys.iter().any(|(id, _)| *id == bowline_records::names::IMPORT_SEQUENCER) {
+            report.not_proven(IMPORTED);
+        }
         report.add_times(&self.times, policy)?;
         report.add_erasures(&self.erasures, policy)?;
         if checkpoint.is_some() {

@@ -19,6 +19,9 @@ const TOLERANCE_MICROS: i64 = 3_600_000_000;
 
 const UNWITNESSED: &str = "Each event's time is only the node's statement.";
 
+pub(crate) const IMPORTED: &str = "Imported events were ordered by another product. Their receipts were signed at the import, \
+    and only repeat that product's numbers and times.";
+
 /// The times of one file. Memory grows only with the number of streams.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct TimeCheck {
@@ -31,6 +34,7 @@ pub(crate) struct TimeCheck {
     contradiction: Option<String>,
     /// The first time that only an author's clock contradicts.
     doubt: Option<String>,
+    has_imported_events: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -53,6 +57,7 @@ impl TimeCheck {
     /// Adds a verified event. Call [`Self::commitment`] for it before adding an event of another commitment.
     pub(crate) fn event(&mut self, envelope: &Envelope, receipt: &Receipt) {
         let time = ReceiptTime { number: receipt.sequence_number, at: receipt.sequenced_at };
+        self.has_imported_events |= receipt.sequencer_id == names::IMPORT_SEQUENCER;
         self.compare_with_creation(envelope, time);
         self.compare_with_stream(receipt.stream, time);
         if self.uncommitted.is_none_or(|latest| latest.at < time.at) {
@@ -118,6 +123,9 @@ impl TimeCheck {
 impl Report {
     /// Reports which times are proven, and applies the witness policy to them. Call it after [`Self::add_checkpoint`].
     pub(crate) fn add_times(&mut self, times: &TimeCheck, policy: &Policy) -> Result<(), Error> {
+        if times.has_imported_events {
+            self.not_proven(IMPORTED);
+        }
         let witnessed = self.witnessed_at.and_then(|at| times.contradiction_of(at));
         let contradiction = times.contradiction.clone().or(witnessed);
         if policy.witness_policy.is_none() {

@@ -8,12 +8,13 @@ use bowline_types::{SourceName, StoreId, StreamId, public_tenant, source_stream}
 use crate::state::Api;
 
 /// These IDs are part of signed events and never change.
-const BUILT_IN: [(StoreId, &str); 5] = [
+const BUILT_IN: [(StoreId, &str); 6] = [
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0action"), "actions"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0derive"), "derived"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0agents"), "agents"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0approv"), "approvals"),
     (StoreId::from_bytes(*b"bowlin\x80\0\x80\0notice"), "notices"),
+    (StoreId::from_bytes(*b"bowlin\x80\0\x80\0import"), "imports"),
 ];
 
 pub(super) struct StreamNames(Vec<(StreamId, SourceName)>);
