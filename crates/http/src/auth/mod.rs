@@ -5,6 +5,7 @@
 //! Keys are compared as SHA-256 hashes in constant time.
 
 mod cookie;
+mod imported_keys;
 mod keys;
 mod openid;
 mod origin;
@@ -27,6 +28,8 @@ use quick_cache::unsync::Cache;
 use subtle::ConstantTimeEq;
 
 pub use self::cookie::PageCookie;
+use self::imported_keys::FirstUse;
+pub use self::imported_keys::ImportedKey;
 pub use self::keys::ApiKeySecret;
 pub use self::openid::{OpenIdAccount, OpenIdClient, OpenIdError, OpenIdRegistration};
 pub(crate) use self::origin::Origins;
@@ -197,6 +200,7 @@ pub(crate) struct Authenticator {
     clock: Arc<dyn Clock>,
     cache: Mutex<Cache<Hash, Cached>>,
     ttl: Duration,
+    first_use: FirstUse,
 }
 
 impl Authenticator {
@@ -226,6 +230,7 @@ impl Authenticator {
             clock,
             cache: Mutex::new(Cache::new(config.api_keys_cached_max.max(1))),
             ttl: Duration::from_secs(config.api_key_ttl_secs),
+            first_use: FirstUse::new(),
         }
     }
 
@@ -271,7 +276,7 @@ impl Authenticator {
                 return Ok(Principal::superuser());
             }
         }
-        self.api_key(hash).await
+        self.api_key(hash, text).await
     }
 
     fn granted(&self, identity: &Identity) -> Option<Principal> {
@@ -324,7 +329,7 @@ impl Authenticator {
             || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
     }
 
-    async fn api_key(&self, hash: Hash) -> Result<Principal, ApiError> {
+    async fn api_key(&self, hash: Hash, text: &str) -> Result<Principal, ApiError> {
         if let Some(principal) = self.cached(hash) {
             counter!("cache_hits_total", "cache" => "api_keys").increment(1);
             return Ok(principal);
@@ -332,8 +337,12 @@ impl Authenticator {
         counter!("cache_misses_total", "cache" => "api_keys").increment(1);
         let (since, epoch) = (Instant::now(), self.epoch());
         let now = self.clock.now();
-        let record = self.store.api_key(hash).await?.filter(|record| record.usable_at(now));
-        let Some(record) = record else {
+        let mut record = self.store.api_key(hash).await?;
+        // A session's cookie has a hash without its text.
+        if record.is_none() && keys::hash(text) == hash {
+            record = Box::pin(self.first_use.adopt(self.store.as_ref(), text, now)).await?;
+        }
+        let Some(record) = record.filter(|record| record.usable_at(now)) else {
             return Err(ApiError::auth(
                 Code::InvalidApiKey,
                 "invalid_api_key",
