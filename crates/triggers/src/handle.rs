@@ -20,6 +20,7 @@ mod registry;
 mod requeue;
 mod room;
 mod switch;
+mod takeover;
 
 use std::sync::Arc;
 
@@ -47,6 +48,7 @@ pub use self::endpoints::EndpointWithSecret;
 pub use self::explanation::{Compared, ConditionExplanation, EventSummary, Explanation, ScopeCheck};
 use self::room::Room;
 pub(crate) use self::switch::resume_jobs;
+pub use self::takeover::{ForeignState, Takeover};
 use crate::input::{TriggerChanges, TriggerInput, TriggerView};
 use crate::service::Dependencies;
 use crate::{Config, Missing, TriggerError, rules};

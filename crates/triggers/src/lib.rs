@@ -42,7 +42,8 @@ pub use endpoint_input::{EndpointChanges, EndpointHealth, EndpointInput, Endpoin
 pub use error::{Missing, TriggerError};
 pub use handle::{
     Backtest, BacktestQuery, Bucket, Compared, ConditionExplanation, ConditionState, EndpointWithSecret,
-    EventRef, EventSummary, Explanation, Fired, Handle, Rule, ScopeCheck, TriggerList,
+    EventRef, EventSummary, Explanation, Fired, ForeignState, Handle, Rule, ScopeCheck, Takeover,
+    TriggerList,
 };
 pub use input::{
     ActionInput, BreakerInput, ConditionInput, SignedBy, TriggerChanges, TriggerInput, TriggerView,

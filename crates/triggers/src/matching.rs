@@ -368,3 +368,8 @@ async fn resume_parked(context: &MatchingContext) -> Result<(), StoreError> {
     }
     Ok(())
 }
+
+/// The lease under which a stream is matched.
+pub(crate) fn lease_name(stream: bowline_types::StreamId) -> String {
+    format!("triggers/{stream}")
+}

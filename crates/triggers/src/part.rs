@@ -215,6 +215,7 @@ impl Part for TriggerPart {
             false => None,
         };
         automation.ports().provide::<dyn Subscriptions>(Arc::new(triggers.clone()));
+        automation.ports().provide(Arc::new(crate::Takeover::new(&triggers, deliveries.clone())));
         let destinations =
             TriggerDestinations { engine: line.store.engine(), deliveries: deliveries.clone() };
         automation.ports().provide::<dyn DestinationUsers>(Arc::new(destinations));

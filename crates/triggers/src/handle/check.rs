@@ -111,5 +111,10 @@ pub(super) fn features_of(record: &TriggerRecord) -> Vec<Feature> {
     let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
     used.extend(rules::reads_nested_fields(record).then_some(Feature::NESTED_FIELDS));
     used.extend(rules::signer::is_tested(record).then_some(Feature::SIGNED_BY));
+    // The setting can be at any depth of a group. A value that merely contains its name only raises the level early.
+    let mut configs = record.conditions.iter().filter_map(|condition| condition.config.as_deref());
+    used.extend(
+        configs.any(|config| config.contains(rules::PER_AGENT)).then_some(Feature::SHARED_CONDITION_STATE),
+    );
     used
 }

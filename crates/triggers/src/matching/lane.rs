@@ -373,7 +373,7 @@ impl Lane {
         if self.lease.as_ref().is_some_and(|(_, taken)| taken.elapsed() < ttl / 3) {
             return Ok(true);
         }
-        let name = format!("triggers/{}", self.stream);
+        let name = super::lease_name(self.stream);
         // A process that stops in order gives its lease back.
         let left = if self.lease.is_none() { store.lease(&name).await? } else { None };
         let taken = store.take_lease(&name, *holder, ttl, clock.now()).await?;

@@ -90,6 +90,14 @@ pub(super) struct PageContext<'p> {
 impl PageContext<'_> {
     /// Holds an event against all conditions without memory.
     fn evaluate(&mut self, event: &StoredEvent) -> Result<Evaluated, String> {
+        if bowline_causation::is_imported_history(event) {
+            return Ok(Evaluated {
+                facts: None,
+                passed: PassedTriggers::default(),
+                revoked: None,
+                micros: 0,
+            });
+        }
         let began = Instant::now();
         // Most events match nothing: their values are made only if they are needed.
         let (mut passed, facts) = match EventView::read(event) {

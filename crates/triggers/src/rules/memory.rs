@@ -51,6 +51,19 @@ pub(crate) enum Fallback {
 }
 
 impl State {
+    /// An average that was computed elsewhere, whose contributions cannot be reversed.
+    pub(crate) fn of_average(ema: f64, count: u64) -> Self {
+        let ema = ema.clamp(-VALUE_MAX, VALUE_MAX);
+        Self::Average(Average { ema, count: count.max(1), base: Some(ema), recent: VecDeque::new() })
+    }
+
+    /// A window of events that were counted elsewhere, in Unix seconds. They cannot be reversed.
+    pub(crate) fn of_times(times: &[i64]) -> Self {
+        Self::Window(Window {
+            recent_timestamps: times.iter().map(|at| (*at, String::new(), false)).collect(),
+        })
+    }
+
     /// Decodes a stored state; `None` if it is damaged.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         // Released versions stored an average that had overflowed with `null` for its numbers, and then restarted it.

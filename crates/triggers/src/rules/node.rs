@@ -174,11 +174,14 @@ pub(crate) struct RateTest {
 pub(crate) struct MemoryName {
     pub(crate) condition_id: Uuid,
     pub(crate) place: Box<str>,
+    /// False if all agents share one state.
+    pub(crate) is_per_agent: bool,
 }
 
 impl MemoryName {
     /// The subject under which it is kept for that agent.
     pub(crate) fn subject(&self, agent: &str) -> String {
+        let agent = if self.is_per_agent { agent } else { "" };
         if self.place.is_empty() { agent.to_owned() } else { format!("{agent}#{}", self.place) }
     }
 }

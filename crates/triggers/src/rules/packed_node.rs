@@ -242,10 +242,15 @@ fn number_of(operator: Operator) -> u8 {
 fn write_memory(bytes: &mut Writer, name: &MemoryName) {
     bytes.fixed(name.condition_id.as_bytes());
     bytes.text(&name.place);
+    bytes.byte(u8::from(name.is_per_agent));
 }
 
 fn read_memory(bytes: &mut Reader<'_>) -> MemoryName {
-    MemoryName { condition_id: Uuid::from_bytes(bytes.fixed()), place: bytes.text().into() }
+    MemoryName {
+        condition_id: Uuid::from_bytes(bytes.fixed()),
+        place: bytes.text().into(),
+        is_per_agent: bytes.byte() != 0,
+    }
 }
 
 fn write_field(bytes: &mut Writer, name: &str) {

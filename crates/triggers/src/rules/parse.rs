@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::duration::{SPAN_PROBLEM, span};
+use super::expected::expected;
 use super::facts::number;
 use super::field_name::FieldName;
 use super::fields::{self, Kind};
@@ -32,9 +33,6 @@ const DEPTH_MAX: usize = 8;
 /// Values of one list at most.
 const LIST_MAX: usize = 1_000;
 
-/// Characters of one value at most.
-const VALUE_CHARS_MAX: usize = 4_096;
-
 /// Values that an average is made of at most.
 const WINDOW_SIZE_MAX: u64 = 10_000;
 
@@ -43,6 +41,9 @@ const RATE_MAX: u64 = 10_000;
 
 /// The condition by which endpoints get their events.
 pub(crate) const EVENT_TYPE_MATCHES: &str = "event_type_matches";
+
+/// The setting that chooses between a state for each agent and one for all.
+pub(crate) const PER_AGENT: &str = "per_agent";
 
 const TYPES: &str = "`agent_id_equals`, `score_threshold`, `tag_equals`, `event_type_equals`, `event_type_matches`, \
      `ema_threshold`, `rate_limit`, `response_threshold`, `validator_whitelist`, `file_uri_exists`, `owner_equals`, \
@@ -303,7 +304,7 @@ impl Compiler<'_> {
     }
 
     fn average(&mut self, input: &ConditionInput, id: Uuid, path: &ConditionPath) -> Option<Node> {
-        self.only(input, path, &["window_size"])?;
+        self.only(input, path, &["window_size", PER_AGENT])?;
         let field = input.field.as_deref().unwrap_or("value");
         match fields::kind(field, self.registry) {
             Ok(Kind::Number | Kind::Any) => {}
@@ -322,12 +323,13 @@ impl Compiler<'_> {
             return self.problem(path, "config.window_size", problem);
         };
         let window_size = u32::try_from(window_size).unwrap_or(u32::MAX);
-        let (memory, field) = (memory_name(id, path), field_name(field));
+        let memory = self.memory_name(input, id, path)?;
+        let field = field_name(field);
         Some(Node::Average(Box::new(AverageTest { memory, field, window_size, operator, threshold })))
     }
 
     fn rate(&mut self, input: &ConditionInput, id: Uuid, path: &ConditionPath) -> Option<Node> {
-        self.only(input, path, &["time_window", "reset_on_trigger"])?;
+        self.only(input, path, &["time_window", "reset_on_trigger", PER_AGENT])?;
         if input.field.is_some() {
             return self.problem(path, "field", "is not used here: events are counted");
         }
@@ -348,8 +350,17 @@ impl Compiler<'_> {
             Some(Value::Bool(true)) => true,
             Some(_) => return self.problem(path, "config.reset_on_trigger", "must be true or false"),
         };
-        let memory = memory_name(id, path);
+        let memory = self.memory_name(input, id, path)?;
         Some(Node::Rate(Box::new(RateTest { memory, window_secs, operator, threshold, reset_on_trigger })))
+    }
+
+    fn memory_name(&mut self, input: &ConditionInput, id: Uuid, path: &ConditionPath) -> Option<MemoryName> {
+        let is_per_agent = match input.config.as_ref().and_then(|config| config.get(PER_AGENT)) {
+            None => true,
+            Some(Value::Bool(flag)) => *flag,
+            Some(_) => return self.problem(path, "config.per_agent", "must be true or false"),
+        };
+        Some(MemoryName { condition_id: id, place: path.within.as_str().into(), is_per_agent })
     }
 
     fn group(&mut self, input: &ConditionInput, id: Uuid, path: &ConditionPath) -> Option<Node> {
@@ -451,48 +462,7 @@ impl Compiler<'_> {
     }
 }
 
-fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
-    // A JSON number may have lost digits already.
-    let rounded = value.as_f64().is_some_and(|number| number.abs() >= 9_007_199_254_740_992.0);
-    if value.is_f64() && rounded {
-        return Err("is too large to be exact as a JSON number: send it as a string".to_owned());
-    }
-    if value.as_str().is_some_and(|text| text.chars().count() > VALUE_CHARS_MAX || text.contains('\0')) {
-        return Err(format!("has more than {VALUE_CHARS_MAX} characters, or a NUL"));
-    }
-    match (kind, value) {
-        (Kind::Number, value) => {
-            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
-        }
-        (Kind::Hex, Value::String(text)) => {
-            if text.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit())) {
-                Ok(Expected::Text(text.to_ascii_lowercase().into()))
-            } else {
-                Err("must be 0x followed by hexadecimal digits".to_owned())
-            }
-        }
-        (Kind::Name | Kind::Names, Value::String(text)) => {
-            Ok(Expected::Text(text.to_ascii_lowercase().into()))
-        }
-        (Kind::Text | Kind::List | Kind::Any, Value::String(text)) => {
-            Ok(Expected::Text(text.as_str().into()))
-        }
-        (Kind::Any, Value::Bool(flag)) => Ok(Expected::Flag(*flag)),
-        (Kind::Any, Value::Number(_)) => {
-            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
-        }
-        (Kind::Text | Kind::Hex | Kind::Name | Kind::Names | Kind::List, _) => {
-            Err("must be a string".to_owned())
-        }
-        (Kind::Any, _) => Err("must be a string, a number, true or false".to_owned()),
-    }
-}
-
 /// `score` is the number nearest to `value`, which is exact.
 fn field_name(name: &str) -> Cow<'static, str> {
     FieldName::of(if name == "score" { "value" } else { name }).into_text()
-}
-
-fn memory_name(condition_id: Uuid, path: &ConditionPath) -> MemoryName {
-    MemoryName { condition_id, place: path.within.as_str().into() }
 }

@@ -97,7 +97,7 @@ mod tests {
     use crate::rules::node::{MemoryName, Operator, RateTest};
 
     fn bytes_of_windows(count: usize, threshold: u64) -> u64 {
-        let memory = MemoryName { condition_id: Uuid::nil(), place: "".into() };
+        let memory = MemoryName { condition_id: Uuid::nil(), place: "".into(), is_per_agent: true };
         let test =
             RateTest { memory, window_secs: 60, operator: Operator::Gt, threshold, reset_on_trigger: false };
         let rule = Rule {

@@ -1,0 +1,180 @@
+//! Continues triggers that another product has run until now: with their IDs, creation times and state.
+//!
+//! They are validated like any others, and as if a member without the `admin` permission had written them. Matching is moved
+//! back through the positions of organizations that are behind, so it needs no mode of its own.
+
+use std::time::Duration;
+
+use bowline_deliveries::Deliveries;
+use bowline_store::sql::sql;
+use bowline_store::{Lease, StoreError};
+use bowline_types::{StreamId, TenantId, Timestamp};
+use uuid::Uuid;
+
+use super::{Editor, Handle};
+use crate::matching::lease_name;
+use crate::rules::{self, State};
+use crate::tables::{FOLLOWER, TriggerFilter, TriggerRecord};
+use crate::{Missing, TriggerError, TriggerInput, TriggerView};
+
+/// If the process is killed, matching resumes after this time.
+const PAUSE: Duration = Duration::from_secs(60);
+const PAGE_TRIGGERS: usize = 500;
+
+/// The operations of an import; a port of the triggers' part.
+#[derive(Debug)]
+pub struct Takeover {
+    triggers: Handle,
+    holder: Uuid,
+}
+
+/// The state of a condition that all agents share.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ForeignState {
+    /// Of an `ema_threshold`.
+    Average {
+        /// The average.
+        ema: f64,
+        /// The number of values in it.
+        count: u64,
+    },
+    /// Of a `rate_limit`: the events' times, in Unix seconds.
+    Times(Vec<i64>),
+}
+
+impl Takeover {
+    pub(crate) fn new(triggers: &Handle, deliveries: Deliveries) -> Self {
+        Self { triggers: triggers.on_behalf_of(Editor::Writer(deliveries)), holder: Uuid::new_v4() }
+    }
+
+    /// The ordinary operations on triggers.
+    pub fn triggers(&self) -> &Handle {
+        &self.triggers
+    }
+
+    /// Creates a trigger with this ID and creation time, or replaces its definition.
+    ///
+    /// # Errors
+    /// As [`Handle::create`]; [`TriggerError::Absent`] if it has been deleted.
+    pub async fn put(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        created_at: Timestamp,
+        input: TriggerInput,
+    ) -> Result<TriggerView, TriggerError> {
+        let triggers = &self.triggers;
+        if triggers.0.tables.trigger(trigger_id).await?.is_some() {
+            return triggers.update(tenant_id, trigger_id, input, None).await;
+        }
+        let record = triggers.validate_new(tenant_id, input, &[]).await?;
+        match triggers.put(TriggerRecord { trigger_id, created_at, ..record }, None).await {
+            Ok(record) => Ok(triggers.view(&record)),
+            Err(TriggerError::Changed { .. }) => Err(TriggerError::Absent(Missing::Trigger)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Keeps every process from matching a stream for a minute, or extends that. `None` if one is matching it now.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn pause(&self, stream: StreamId) -> Result<Option<Lease>, StoreError> {
+        self.triggers.store().take_lease(&lease_name(stream), self.holder, PAUSE, self.triggers.now()).await
+    }
+
+    /// The last event of a stream that has been matched.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn matched_through(&self, stream: StreamId) -> Result<u64, StoreError> {
+        self.triggers.store().cursor(FOLLOWER, stream).await
+    }
+
+    /// The IDs of an organization's enabled triggers and endpoints that match EVM logs.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn enabled_on_chains(&self, tenant_id: TenantId) -> Result<Vec<Uuid>, StoreError> {
+        let mut ids = Vec::new();
+        let mut offset = 0;
+        loop {
+            let filter = TriggerFilter {
+                tenant_id: Some(tenant_id),
+                enabled: Some(true),
+                chain_id: None,
+                is_endpoint: None,
+                offset,
+                limit: PAGE_TRIGGERS,
+            };
+            let (records, _) = self.triggers.0.tables.triggers(filter).await?;
+            if records.is_empty() {
+                return Ok(ids);
+            }
+            offset += records.len() as u64;
+            let on_chains =
+                records.iter().filter(|record| record.registry.as_deref().is_none_or(rules::is_of_evm));
+            ids.extend(on_chains.map(|record| record.trigger_id));
+        }
+    }
+
+    /// Matches the events after `position` again for one organization. `position` MUST be below [`Self::matched_through`].
+    ///
+    /// # Errors
+    /// The store failed, or the pause has ended.
+    pub async fn match_again(
+        &self,
+        pause: Lease,
+        stream: StreamId,
+        tenant_id: TenantId,
+        position: u64,
+    ) -> Result<(), StoreError> {
+        let upsert = sql("INSERT INTO held_matching AS h VALUES ($1, $2, $3, $4)
+             ON CONFLICT (stream_tenant_id, stream_store_id, tenant_id) DO UPDATE SET sequence_number = $4
+             WHERE h.sequence_number > $4");
+        let upsert = upsert.bind_stream(stream).bind(tenant_id).bind(position);
+        let engine = self.triggers.engine();
+        let written = engine.transact(move |tx| {
+            Box::pin(async move {
+                tx.hold(&pause).await?;
+                upsert.execute(tx).await.map(drop)
+            })
+        });
+        written.await
+    }
+
+    /// Sets the state of a trigger's first stateful condition for one stream, if that condition is of the state's kind and
+    /// shared by all agents. Returns whether it is. The stream's matching MUST be paused.
+    ///
+    /// # Errors
+    /// The trigger is absent, or the store failed.
+    pub async fn set_state(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        stream: StreamId,
+        state: &ForeignState,
+    ) -> Result<bool, TriggerError> {
+        let record = self.triggers.record(tenant_id, trigger_id).await?;
+        let rule = rules::Rule::compile(&record).map_err(TriggerError::Invalid)?;
+        let (state, kind) = match state {
+            ForeignState::Average { ema, count } => {
+                (State::of_average(*ema, *count), rules::Fallback::Average)
+            }
+            ForeignState::Times(times) => (State::of_times(times), rules::Fallback::Window),
+        };
+        let memories = rule.memories();
+        let Some((name, _)) = memories.first().filter(|(name, found)| !name.is_per_agent && *found == kind)
+        else {
+            return Ok(false);
+        };
+        let Some(text) = state.write() else { return Ok(true) };
+        let upsert = sql("INSERT INTO trigger_state VALUES ($3, $4, $1, $2, $5, $6, $7)
+             ON CONFLICT (trigger_id, condition_id, tenant_id, store_id, subject)
+             DO UPDATE SET state_data = $6, last_updated = $7");
+        let upsert =
+            upsert.bind_stream(stream).bind(trigger_id).bind(name.condition_id).bind(name.subject(""));
+        upsert.bind(text).bind(self.triggers.now()).change(&self.triggers.engine()).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,49 @@
+//! The value that a condition compares a field with.
+//!
+//! It is read by the field's kind, so a value that could never equal the field is rejected when the trigger is saved.
+
+use serde_json::Value;
+
+use super::facts::number;
+use super::fields::Kind;
+use super::node::Expected;
+
+/// Characters of one value at most.
+const VALUE_CHARS_MAX: usize = 4_096;
+
+pub(super) fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
+    // A JSON number may have lost digits already.
+    let rounded = value.as_f64().is_some_and(|number| number.abs() >= 9_007_199_254_740_992.0);
+    if value.is_f64() && rounded {
+        return Err("is too large to be exact as a JSON number: send it as a string".to_owned());
+    }
+    if value.as_str().is_some_and(|text| text.chars().count() > VALUE_CHARS_MAX || text.contains('\0')) {
+        return Err(format!("has more than {VALUE_CHARS_MAX} characters, or a NUL"));
+    }
+    match (kind, value) {
+        (Kind::Number, value) => {
+            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
+        }
+        (Kind::Hex, Value::String(text)) => {
+            if text.strip_prefix("0x").is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit())) {
+                Ok(Expected::Text(text.to_ascii_lowercase().into()))
+            } else {
+                Err("must be 0x followed by hexadecimal digits".to_owned())
+            }
+        }
+        (Kind::Name | Kind::Names, Value::String(text)) => {
+            Ok(Expected::Text(text.to_ascii_lowercase().into()))
+        }
+        (Kind::Text | Kind::List | Kind::Any, Value::String(text)) => {
+            Ok(Expected::Text(text.as_str().into()))
+        }
+        (Kind::Any, Value::Bool(flag)) => Ok(Expected::Flag(*flag)),
+        (Kind::Any, Value::Number(_)) => {
+            number(value).map(Expected::Number).ok_or_else(|| "is not a number".to_owned())
+        }
+        (Kind::Text | Kind::Hex | Kind::Name | Kind::Names | Kind::List, _) => {
+            Err("must be a string".to_owned())
+        }
+        (Kind::Any, _) => Err("must be a string, a number, true or false".to_owned()),
+    }
+}
