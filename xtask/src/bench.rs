@@ -19,6 +19,7 @@ mod commit;
 mod compare;
 mod delivery;
 mod growth;
+mod import;
 mod load;
 mod matching;
 mod node;
@@ -72,6 +73,9 @@ pub(crate) enum Benchmark {
     Actions(Options),
     /// Measure the time and memory of writing and verifying audits of 10,000 and 100,000 calls
     Audit(Options),
+
+    /// Measure a StateSet import against ingest, and its memory at 100,000 and a million events
+    Import(Options),
     /// Measure ingest with and without the checkpoint log, and a checkpoint's cost up to a million commitments
     Checkpoints(Options),
     /// Measure durable messages and failover on three nodes, against three members of etcd
@@ -181,6 +185,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Actions(options) => actions::run(workspace, options),
         Benchmark::Audit(options) => actions::audit::run(workspace, options),
+        Benchmark::Import(options) => import::run(workspace, options),
         Benchmark::Checkpoints(options) => checkpoints::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Cluster(options) => cluster::run(workspace, options),

@@ -10,6 +10,7 @@ mod explain;
 mod export;
 mod head;
 mod holds;
+mod product_import;
 pub(crate) mod story;
 pub(crate) mod tail;
 
@@ -23,7 +24,7 @@ use crate::terminal::exit::Outcome;
 pub(crate) enum Command {
     /// Sign events and append them to a stream
     Append(append::Options),
-    /// Verify an export, and append its events to this server
+    /// Append an export's events to this server, or copy another product's data
     Import(append::import::Options),
     /// Show the end of a stream and follow it
     Tail(tail::Options),

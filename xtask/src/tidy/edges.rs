@@ -61,6 +61,7 @@ const INDEXER: &str = "bowline-indexer";
 const TRIGGERS: &str = "bowline-triggers";
 const GATEWAY: &str = "bowline-gateway";
 const NODE: &str = "bowline-node";
+const IMPORTER: &str = "bowline-importer";
 const CLIENT: &str = "bowline-client";
 const CLI: &str = "bowline-cli";
 const BENCH: &str = "bowline-bench";
@@ -281,6 +282,14 @@ const LAYERS: &[Row] = &[
             GATEWAY,
         ],
     },
+    Row {
+        name: IMPORTER,
+        layer: 6,
+        may_use: &[
+            TYPES, FILES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, SCHEMAS, WORKFLOW, APPROVALS, CASPER,
+            INDEXER, TRIGGERS, NODE,
+        ],
+    },
     Row { name: CLIENT, layer: 6, may_use: &[TYPES, WIRE, VES] },
     Row {
         name: CLI,
@@ -321,6 +330,7 @@ const LAYERS: &[Row] = &[
             ACTIONS,
             INBOUND,
             GATEWAY,
+            IMPORTER,
             NODE,
             CLIENT,
         ],

@@ -44,6 +44,9 @@ impl Default for Roles {
 }
 
 impl Roles {
+    /// No role. No setting selects this; see [`crate::Node::for_maintenance`].
+    pub(crate) const NONE: Self = Self(0);
+
     /// Whether that role runs.
     pub fn has(self, role: Role) -> bool {
         parts::roles().iter().position(|known| *known == role).is_some_and(|at| self.0 & bit(at) != 0)

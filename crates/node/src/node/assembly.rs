@@ -134,6 +134,11 @@ impl Assembly {
         &self.handle
     }
 
+    /// The journal and the parts' ports.
+    pub(super) fn automation(&self) -> &Automation {
+        &self.registry.0
+    }
+
     /// The parts' columns that contain secrets.
     pub(super) fn sealed_columns(&self) -> Vec<SealedColumn> {
         self.parts.iter().flat_map(|(_, part)| part.sealed_columns.clone()).collect()

@@ -8,6 +8,7 @@ mod error;
 mod examiner;
 mod identity;
 mod keyring;
+mod maintenance;
 mod rotation;
 mod shared_keys;
 

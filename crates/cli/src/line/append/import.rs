@@ -20,6 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::reader::{BUFFERED_KIB_MAX, Closed, Item, SignedLine};
 use super::sender::{Origin, RejectedLine, Sender};
 use super::{BATCH_EVENTS_MAX, send};
+use crate::line::product_import::{self, ProductArgs};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, progress, response};
@@ -33,8 +34,14 @@ The events keep their stream, ids and signatures, and get new numbers and receip
 Erased events and erasure events are skipped.
 Webhooks are sent, but native actions such as approvals and payments are cancelled unless you pass --run-actions.
 
+With --from, the command only reads the source, and writes to the store of this node's settings. Stop the node first.
+Run it again to resume or to catch up. It exits with 1 if a row could not be imported. See docs/operations/migrating.md.
+
 Example: copy a stream to another server:
-  bowline export --out line.ndjson && bowline --url https://other.example import line.ndjson")]
+  bowline export --out line.ndjson && bowline --url https://other.example import line.ndjson
+
+Example: list what would differ after a switch from StateSet:
+  bowline import --from stateset --dry-run postgres://reader@db.example/stateset_sequencer")]
 pub(crate) struct Options {
     #[command(flatten)]
     export: export::Options,
@@ -45,11 +52,24 @@ pub(crate) struct Options {
     /// Run triggers' native actions for these events, even if they ran at the source
     #[arg(long)]
     run_actions: bool,
+    #[command(flatten)]
+    product: ProductArgs,
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let path = options.export.file();
+    let text = path.to_string_lossy();
+    if let Some(product) = options.product.from {
+        return Box::pin(product_import::run(context, product, &text, &options.product)).await;
+    }
+    if options.product.has_settings_file()
+        || text.starts_with("postgres://")
+        || text.starts_with("postgresql://")
+    {
+        return Err(Failure::usage("a database URL and --config need --from")
+            .next("name the product, as in `bowline import --from stateset URL`"));
+    }
     if path == Path::new("-") {
         return Err(Failure::usage("an import reads its file twice, so it cannot use standard input")
             .next("write the export to a file and pass the file name"));

@@ -1,0 +1,75 @@
+//! Another product's PostgreSQL database, and `bowline import --from` on it.
+//!
+//! The import connects as the database's owner. A read-only default shows that it writes nothing there.
+
+use bowline_conformance::ServerDatabase;
+use serde_json::Value;
+
+use crate::node::{Ended, bowline_in};
+use crate::site::TestSite;
+
+/// The source of a test's imports.
+pub(crate) struct SourceDatabase {
+    product: &'static str,
+    database: ServerDatabase,
+}
+
+impl SourceDatabase {
+    pub(crate) async fn create(product: &'static str, schema: &str) -> Self {
+        let database = ServerDatabase::empty().await;
+        database.execute(schema).await;
+        database
+            .execute(&format!("ALTER DATABASE {} SET default_transaction_read_only = on", database.name()))
+            .await;
+        Self { product, database }
+    }
+
+    pub(crate) fn database(&self) -> &ServerDatabase {
+        &self.database
+    }
+
+    pub(crate) async fn execute(&self, sql: &str) {
+        self.database.execute(&format!("BEGIN READ WRITE; {sql}; COMMIT")).await;
+    }
+
+    /// Inserts JSON objects as rows. Columns that an object lacks are null.
+    pub(crate) async fn insert(&self, table: &str, rows: &[Value]) {
+        let rows = Value::from(rows);
+        self.execute(&format!(
+            "INSERT INTO {table} SELECT * FROM jsonb_populate_recordset(NULL::{table}, $rows${rows}$rows$)"
+        ))
+        .await;
+    }
+
+    /// Imports into the node with the folder `data`, and with its settings file if it has one.
+    pub(crate) async fn import(&self, site: &TestSite, flags: &[&str]) -> Ended {
+        let url = self.database.url();
+        let mut words = vec!["import", "--from", self.product, &url, "--data", "data", "--output", "json"];
+        if site.path("data.yaml").exists() {
+            words.extend(["--config", "data.yaml"]);
+        }
+        words.extend(flags);
+        let target = site.database_url();
+        let environment: Vec<_> = target
+            .iter()
+            .flat_map(|url| [("DATABASE_URL", url.as_str()), ("MAX_DB_CONNECTIONS", "6")])
+            .collect();
+        bowline_in(&site.path(""), &environment, &words, "").await
+    }
+
+    pub(crate) async fn remove(self) {
+        self.database.remove().await;
+    }
+}
+
+/// A `bytea` value for [`SourceDatabase::insert`].
+pub(crate) fn bytea(bytes: impl AsRef<[u8]>) -> String {
+    format!("\\x{}", hex::encode(bytes))
+}
+
+/// One entry of a report's section must contain all of these words.
+#[track_caller]
+pub(crate) fn assert_lists(report: &Value, section: &str, words: &[&str]) {
+    let mut entries = report[section].as_array().unwrap().iter().map(Value::to_string);
+    assert!(entries.any(|entry| words.iter().all(|word| entry.contains(word))), "{words:?} in {report:#}");
+}

@@ -1,0 +1,18 @@
+//! The tests of importing StateSet's and the ERC-8004 backend's data.
+//!
+//! Their source is a PostgreSQL database, whichever store the node has.
+
+mod external {
+    on_both! {
+        import_stateset {
+            history_continues_after_the_switch,
+            damaged_rows_are_named_and_a_repair_resumes,
+            hybrid_encrypted_and_rounded_events_verify,
+        }
+        import_erc_8004 {
+            api_keys_keep_their_limits,
+            every_log_fires_once_across_the_switch,
+            templates_render_the_backends_fields,
+        }
+    }
+}

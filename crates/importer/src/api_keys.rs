@@ -1,0 +1,122 @@
+//! Keeps the imported API keys in step with their source.
+//!
+//! A revocation on either side is final. A key that has disappeared from the source, or whose row can no longer be read, is
+//! revoked: an earlier run's copy must not outlive a restriction that this run cannot see.
+
+use std::collections::BTreeMap;
+
+use bowline_store::{ApiKeyFilter, ApiKeyRecord, MadeKeys, StoreError};
+use bowline_ves::Hash;
+
+use crate::import::fingerprint;
+use crate::known_schema::Installation;
+use crate::{Import, ImportError};
+
+const KIND: &str = "API keys";
+const REMOVED: &str = "removed";
+const PAGE_KEYS: usize = 500;
+
+/// The keys of one source.
+#[derive(Debug)]
+pub(crate) struct ApiKeys {
+    mark_prefix: String,
+    /// The fingerprints of the keys that earlier runs imported and this run has not yet seen, by hash.
+    unseen: BTreeMap<String, String>,
+}
+
+impl ApiKeys {
+    pub(crate) async fn load(import: &Import<'_>, installation: &Installation) -> Result<Self, ImportError> {
+        let mark_prefix = format!("{}/api-key/", installation.id);
+        Ok(Self { unseen: import.marks(&mark_prefix).await?, mark_prefix })
+    }
+
+    /// Creates, updates or revokes a key. If the source has not changed it, Bowline's record stays as it is.
+    pub(crate) async fn put(
+        &mut self,
+        import: &mut Import<'_>,
+        key: ApiKeyRecord,
+    ) -> Result<(), ImportError> {
+        let store = &import.line.store;
+        let name = key.key_hash.to_string();
+        let current = scopes_fingerprint(&key);
+        let has_changed = self.unseen.remove(&name).as_ref() != Some(&current);
+        match store.api_key(key.key_hash).await? {
+            None => store.put_api_key(key).await?,
+            Some(_) if !has_changed => {}
+            Some(stored) if !stored.active => {
+                if key.active {
+                    import.report.difference(format!("API key {} stays revoked in Bowline.", &name[..12]));
+                }
+            }
+            Some(_) if !key.active => {
+                let revoked_at = key.revoked_at.unwrap_or_else(|| import.line.clock.now());
+                store.revoke_api_key(key.key_hash, MadeKeys::Revoke, revoked_at).await?;
+            }
+            Some(stored) => {
+                update_first_use(import, &stored, &key).await?;
+                store.put_api_key(key).await?;
+            }
+        }
+        import.set_mark(&format!("{}{name}", self.mark_prefix), &current).await?;
+        import.report.count(KIND, has_changed);
+        Ok(())
+    }
+
+    /// Revokes the keys that [`Self::put`] was not given.
+    pub(crate) async fn revoke_missing(self, import: &mut Import<'_>) -> Result<(), ImportError> {
+        for (name, _) in self.unseen.iter().filter(|(_, mark)| *mark != REMOVED) {
+            let key_hash = Hash::parse_hex(name).map_err(StoreError::damaged)?;
+            import.line.store.revoke_api_key(key_hash, MadeKeys::Revoke, import.line.clock.now()).await?;
+            import.set_mark(&format!("{}{name}", self.mark_prefix), REMOVED).await?;
+            import.report.difference(format!(
+                "API key {} is revoked, because its row is gone or can no longer be imported.",
+                &name[..12]
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// A stand-in's scopes also apply to the record that its key got at its first use, which has the same creation time.
+async fn update_first_use(
+    import: &Import<'_>,
+    stored: &ApiKeyRecord,
+    key: &ApiKeyRecord,
+) -> Result<(), StoreError> {
+    let store = &import.line.store;
+    let mut filter = ApiKeyFilter {
+        tenant_id: stored.tenant_id,
+        agent_id: None,
+        hashes: None,
+        after: None,
+        limit: PAGE_KEYS,
+    };
+    loop {
+        let page = store.api_keys(filter).await?;
+        let Some(last) = page.last() else { return Ok(()) };
+        filter.after = Some((last.created_at, last.key_hash));
+        for mut made in page {
+            let [maker] = made.makers.as_mut_slice() else { continue };
+            if made.active && maker.key_hash == stored.key_hash && made.created_at == stored.created_at {
+                maker.rate_limit = key.rate_limit;
+                store
+                    .put_api_key(ApiKeyRecord { key_hash: made.key_hash, makers: made.makers, ..key.clone() })
+                    .await?;
+            }
+        }
+    }
+}
+
+fn scopes_fingerprint(key: &ApiKeyRecord) -> String {
+    let permissions: Vec<_> = key.permissions.iter().map(|permission| permission.as_str()).collect();
+    let scopes = serde_json::json!([
+        key.tenant_id,
+        key.agent_id,
+        permissions,
+        key.store_ids,
+        key.active,
+        key.expires_at,
+        key.rate_limit
+    ]);
+    fingerprint(&scopes.to_string())
+}

@@ -1,0 +1,173 @@
+//! Prepares Bowline's matching for the final run, in which the triggers take over.
+//!
+//! A node that ran before the switch has matched logs that the backend had not yet fired, while the triggers were disabled. So
+//! each organization's matching goes back to the first such log. Matching is paused meanwhile, in every process.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bowline_store::{Lease, ReadQuery, StoreError};
+use bowline_triggers::Takeover;
+use bowline_types::{StreamId, TenantId, chain_source, source_chain, source_stream};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::fired_logs::FiredLogs;
+use super::source_triggers::SourceTrigger;
+use crate::{Import, ImportError};
+
+const PAGE_EVENTS: usize = 2_000;
+
+/// The paused matching of all chains.
+#[derive(Debug)]
+pub(super) struct Handover<'a> {
+    takeover: &'a Takeover,
+    chains: BTreeSet<u64>,
+    pauses: BTreeMap<u64, Lease>,
+    /// The last matched event before the first log of a block or a later one, by chain and block.
+    positions: BTreeMap<(u64, u64), u64>,
+}
+
+#[derive(Deserialize)]
+struct LogPlace {
+    block_number: u64,
+}
+
+impl<'a> Handover<'a> {
+    /// `chains` are the source's. Those that Bowline indexes are added.
+    pub(super) async fn begin(
+        import: &Import<'_>,
+        takeover: &'a Takeover,
+        mut chains: BTreeSet<u64>,
+    ) -> Result<Self, ImportError> {
+        chains.extend(import.config.indexer.chains.iter().map(|chain| chain.chain_id));
+        let checkpoints = import.line.store.source_checkpoints().await?;
+        chains.extend(checkpoints.iter().filter_map(|checkpoint| source_chain(&checkpoint.source)));
+        Ok(Self { takeover, chains, pauses: BTreeMap::new(), positions: BTreeMap::new() })
+    }
+
+    /// Pauses matching, or extends the pause. Call it at least once a minute.
+    pub(super) async fn pause(&mut self) -> Result<(), ImportError> {
+        for &chain_id in &self.chains {
+            let Some(lease) = self.takeover.pause(stream_of(chain_id)).await? else {
+                return Err(ImportError::Usage(format!(
+                    "a node is matching the logs of chain {chain_id}: stop the nodes with the `triggers` role for the final run"
+                )));
+            };
+            if self
+                .pauses
+                .insert(chain_id, lease.clone())
+                .is_some_and(|previous| previous.epoch != lease.epoch)
+            {
+                return Err(ImportError::Target(
+                    "a node has matched logs during the final run; repeat it".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets matching continue.
+    pub(super) async fn end(self, import: &Import<'_>) -> Result<(), StoreError> {
+        for lease in self.pauses.values() {
+            import.line.store.release_lease(lease).await?;
+        }
+        Ok(())
+    }
+
+    /// The streams in which a trigger keeps state.
+    pub(super) fn streams_of(&self, trigger: &SourceTrigger) -> Vec<StreamId> {
+        self.chains_of(trigger).map(stream_of).collect()
+    }
+
+    /// Moves an organization's matching back to the first log of each chain's first open block. The inner error
+    /// is why that is not safe. `imported` are the IDs of the organization's imported triggers.
+    pub(super) async fn rewind(
+        &mut self,
+        import: &Import<'_>,
+        tenant_id: TenantId,
+        first_blocks: BTreeMap<u64, u64>,
+        imported: &[Uuid],
+    ) -> Result<Result<(), String>, ImportError> {
+        self.pause().await?;
+        let mut rewinds = Vec::new();
+        for (chain_id, block) in first_blocks {
+            let matched = self.takeover.matched_through(stream_of(chain_id)).await?;
+            let position = self.position(import, chain_id, block, matched).await?;
+            if position < matched {
+                rewinds.push((chain_id, position));
+            }
+        }
+        if !rewinds.is_empty()
+            && let Some(own) =
+                self.takeover.enabled_on_chains(tenant_id).await?.iter().find(|id| !imported.contains(id))
+        {
+            return Ok(Err(format!(
+                "its trigger {own} was created in Bowline and would match logs again; disable it until matching has caught up"
+            )));
+        }
+        for (chain_id, position) in rewinds {
+            let pause = self.pauses[&chain_id].clone();
+            self.takeover.match_again(pause, stream_of(chain_id), tenant_id, position).await?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// For each chain, the first block in which one of the triggers can still fire.
+    pub(super) fn first_blocks(&self, triggers: &[&SourceTrigger], fired: &FiredLogs) -> BTreeMap<u64, u64> {
+        let mut first_blocks = BTreeMap::new();
+        for trigger in triggers {
+            for chain_id in self.chains_of(trigger) {
+                let block = fired.first_open_block(trigger, chain_id).unwrap_or(0);
+                first_blocks
+                    .entry(chain_id)
+                    .and_modify(|first: &mut u64| *first = block.min(*first))
+                    .or_insert(block);
+            }
+        }
+        first_blocks
+    }
+
+    fn chains_of(&self, trigger: &SourceTrigger) -> impl Iterator<Item = u64> {
+        let wanted = trigger.chain_id;
+        self.chains.iter().copied().filter(move |chain_id| wanted.is_none_or(|id| id == *chain_id))
+    }
+
+    /// Late logs and rescans put blocks out of order, so the stream is read from its start instead of searched.
+    async fn position(
+        &mut self,
+        import: &Import<'_>,
+        chain_id: u64,
+        block: u64,
+        matched: u64,
+    ) -> Result<u64, ImportError> {
+        if let Some(position) = self.positions.get(&(chain_id, block)) {
+            return Ok(*position);
+        }
+        let mut position = 0;
+        'pages: while position < matched {
+            let query = ReadQuery {
+                to: Some(matched),
+                ..ReadQuery::from(stream_of(chain_id), position + 1, PAGE_EVENTS)
+            };
+            let events = import.line.store.read(query).await?.events;
+            if events.is_empty() {
+                return Err(StoreError::damaged(format_args!("the stream of chain {chain_id}")).into());
+            }
+            for event in events {
+                // An event whose payload has been pruned can match nothing.
+                let place = serde_json::from_str::<LogPlace>(event.envelope.payload.text());
+                if place.is_ok_and(|place| place.block_number >= block) {
+                    break 'pages;
+                }
+                position = event.receipt.sequence_number;
+            }
+            self.pause().await?;
+        }
+        self.positions.insert((chain_id, block), position);
+        Ok(position)
+    }
+}
+
+fn stream_of(chain_id: u64) -> StreamId {
+    source_stream(&chain_source(chain_id))
+}

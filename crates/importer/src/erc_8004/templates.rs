@@ -1,0 +1,267 @@
+//! Rewrites the backend's templates as Bowline's, so that they render what they did.
+//!
+//! The backend replaces `{{name}}` by text, and parses each string of a JSON template as JSON afterwards. Its fields differ from
+//! the indexer's in name and type, so each variable becomes an expression. Bowline's own templates keep their meaning.
+
+use serde_json::{Map, Value};
+
+/// Variables that the backend accepts and never fills in.
+const UNFILLED: [&str; 5] = ["log_index", "tags", "responder", "request_uri", "validation_tag"];
+
+/// Stands for a variable outside quotes, while a text is parsed as JSON. PostgreSQL's JSON cannot contain it.
+const BARE: char = '\0';
+
+#[derive(Debug, PartialEq, Eq)]
+enum Piece<'t> {
+    Text(&'t str),
+    Variable(&'t str),
+}
+
+/// How a variable follows from the indexer's fields.
+struct Variable {
+    /// Pairs of a test and a value, of which the first that holds applies. If none does, the variable is null.
+    cases: &'static [(&'static str, &'static str)],
+    is_number: bool,
+}
+
+/// Translates a template whose result is text. `literal` rewrites the text between the variables.
+pub(super) fn text(template: &str, literal: impl Fn(&str) -> String) -> Result<String, String> {
+    let mut translated = String::new();
+    for piece in pieces(template) {
+        match piece {
+            Piece::Text(text) => translated.push_str(&quoted(&literal(text))),
+            Piece::Variable(name) if UNFILLED.contains(&name) => {
+                translated.push_str(&quoted(&literal(&format!("{{{{{name}}}}}"))));
+            }
+            Piece::Variable(name) => translated.push_str(&variable(name)?.as_text()),
+        }
+    }
+    Ok(translated)
+}
+
+/// Translates a JSON template.
+pub(super) fn json(template: &Value) -> Result<Value, String> {
+    map_strings(template, &json_leaf)
+}
+
+/// A string that the backend renders and then tries to parse.
+fn json_leaf(template: &str) -> Result<Value, String> {
+    if let [Piece::Variable(name)] = pieces(template.trim()).as_slice()
+        && !UNFILLED.contains(name)
+    {
+        let variable = variable(name)?;
+        if variable.is_number || template.trim() == template {
+            return Ok(Value::String(variable.as_value()));
+        }
+    }
+    if let Some(document) = with_quoted_variables(template).and_then(|text| serde_json::from_str(&text).ok())
+    {
+        return map_strings(&document, &|text| match text.strip_prefix(BARE) {
+            Some(name) => Ok(Value::String(variable(name)?.as_value())),
+            None => self::text(text, str::to_owned).map(Value::String),
+        });
+    }
+    let with_digits: String = pieces(template)
+        .into_iter()
+        .map(|piece| match piece {
+            Piece::Variable(name) if variable(name).is_ok_and(|variable| variable.is_number) => "1",
+            Piece::Variable(_) => "text",
+            Piece::Text(text) => text,
+        })
+        .collect();
+    if serde_json::from_str::<Value>(&with_digits).is_ok() {
+        return Err(format!("`{template}` joins several parts into one number"));
+    }
+    text(template, str::to_owned).map(Value::String)
+}
+
+/// The text with each numeric variable outside quotes as a marked string; `None` if another variable is outside quotes.
+fn with_quoted_variables(template: &str) -> Option<String> {
+    let mut json = String::new();
+    let mut is_quoted = false;
+    for piece in pieces(template) {
+        match piece {
+            Piece::Text(text) => {
+                let mut is_escaped = false;
+                for letter in text.chars() {
+                    is_quoted ^= letter == '"' && !is_escaped;
+                    is_escaped = letter == '\\' && !is_escaped;
+                }
+                json.push_str(text);
+            }
+            Piece::Variable(name) if is_quoted => json.push_str(&format!("{{{{{name}}}}}")),
+            Piece::Variable(name) if variable(name).ok()?.is_number => {
+                json.push_str(&format!("\"\\u0000{name}\""))
+            }
+            Piece::Variable(_) => return None,
+        }
+    }
+    Some(json)
+}
+
+fn map_strings(value: &Value, map: &dyn Fn(&str) -> Result<Value, String>) -> Result<Value, String> {
+    match value {
+        Value::String(text) => map(text),
+        Value::Array(items) => items.iter().map(|item| map_strings(item, map)).collect(),
+        Value::Object(members) => {
+            let members = members.iter().map(|(name, member)| Ok((name.clone(), map_strings(member, map)?)));
+            members.collect::<Result<Map<_, _>, String>>().map(Value::Object)
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => Ok(value.clone()),
+    }
+}
+
+/// Splits at `{{name}}`. With a space inside the braces, it is text to the backend.
+fn pieces(template: &str) -> Vec<Piece<'_>> {
+    let mut pieces = Vec::new();
+    let mut text_start = 0;
+    let mut search_from = 0;
+    while let Some(open) = template[search_from..].find("{{").map(|offset| search_from + offset) {
+        let rest = &template[open + 2..];
+        let name = &rest
+            [..rest.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(rest.len())];
+        search_from = open + 1;
+        if name.is_empty() || !rest[name.len()..].starts_with("}}") {
+            continue;
+        }
+        if open > text_start {
+            pieces.push(Piece::Text(&template[text_start..open]));
+        }
+        pieces.push(Piece::Variable(name));
+        text_start = open + name.len() + 4;
+        search_from = text_start;
+    }
+    if text_start < template.len() {
+        pieces.push(Piece::Text(&template[text_start..]));
+    }
+    pieces
+}
+
+/// Text in which no brace begins an expression, not even together with the expression that follows it.
+fn quoted(text: &str) -> String {
+    let mut quoted = String::new();
+    let mut letters = text.chars().peekable();
+    while let Some(letter) = letters.next() {
+        if letter == '{' && letters.peek().is_none_or(|next| matches!(next, '{' | '%' | '#')) {
+            quoted.push_str("{{ '{' }}");
+        } else {
+            quoted.push(letter);
+        }
+    }
+    quoted
+}
+
+fn variable(name: &str) -> Result<Variable, String> {
+    let cases: &[(&str, &str)] = match name {
+        "event_id" => &[("", "registry ~ '-' ~ chain_id ~ '-' ~ transaction_hash ~ '-' ~ log_index")],
+        "event_type" => &[("", "event_type")],
+        "registry" => &[("", "registry")],
+        "chain_id" => &[("", "chain_id | int")],
+        "block_number" => &[("", "block_number | int")],
+        "transaction_hash" => &[("", "transaction_hash")],
+        "timestamp" => &[("", "(timestamp | iso)[:10] ~ ' ' ~ (timestamp | iso)[11:19] ~ ' UTC'")],
+        // The backend stores 0 for `ApprovalForAll`, which has no agent.
+        "agent_id" => &[("", "agent_id | default(0) | int")],
+        "owner" => &[("owner", "owner"), ("updated_by", "updated_by"), ("to", "to")],
+        "token_uri" => &[("token_uri is defined", "token_uri")],
+        "score" => &[("score is defined", "score")],
+        "client_address" => &[
+            ("client_address", "client_address"),
+            ("from", "from"),
+            ("operator", "operator"),
+            ("approved", "approved"),
+        ],
+        "feedback_index" => &[("feedback_index is defined", "feedback_index | int")],
+        "tag1" => &[("tag1", "tag1"), ("operator and approved", "'approved'"), ("operator", "'revoked'")],
+        "tag2" => &[("tag2", "tag2")],
+        "file_uri" => &[("file_uri is defined", "file_uri")],
+        "file_hash" => &[("file_hash", "file_hash")],
+        "response_uri" => &[("response_uri is defined", "response_uri")],
+        "validator_address" => &[("validator_address", "validator_address"), ("responder", "responder")],
+        "request_hash" => &[("request_hash", "request_hash")],
+        "response" => &[("response is defined", "response | int")],
+        "response_hash" => &[("response_hash", "response_hash")],
+        _ => return Err(format!("the backend fails every delivery that uses the variable `{name}`")),
+    };
+    let numbers = ["chain_id", "block_number", "agent_id", "score", "feedback_index", "response"];
+    Ok(Variable { cases, is_number: numbers.contains(&name) })
+}
+
+impl Variable {
+    /// An expression that keeps the variable's type.
+    fn as_value(&self) -> String {
+        self.expression("", "none")
+    }
+
+    /// An expression that is always a string, even if nothing else is in the template.
+    fn as_text(&self) -> String {
+        self.expression(if self.is_number { " | string" } else { "" }, "'null'")
+    }
+
+    fn expression(&self, filter: &str, null: &str) -> String {
+        let mut expression = String::new();
+        for (test, value) in self.cases {
+            if test.is_empty() {
+                return format!("{{{{ {value}{filter} }}}}");
+            }
+            expression.push_str(&format!("{value}{filter} if {test} else "));
+        }
+        format!("{{{{ {expression}{null} }}}}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn json_strings_get_the_types_that_the_backend_gave_them() {
+        let template = json!({
+            "constant": "5",
+            "word": "five",
+            "document": r#"{"agent": {{agent_id}}, "as_text": "{{agent_id}}", "five": "5"}"#,
+        });
+        let expected = json!({
+            "constant": 5,
+            "word": "five",
+            "document": {
+                "agent": "{{ agent_id | default(0) | int }}",
+                "as_text": "{{ agent_id | default(0) | int | string }}",
+                "five": "5",
+            },
+        });
+        assert_eq!(super::json(&template), Ok(expected));
+    }
+
+    #[test]
+    fn untranslatable_templates_are_errors() {
+        assert!(super::json(&json!("{{ema}}")).unwrap_err().contains("`ema`"));
+        assert!(super::json(&json!("{{score}}.5")).unwrap_err().contains("one number"));
+    }
+
+    #[test]
+    fn braces_that_the_backend_left_alone_stay_text() {
+        assert_eq!(text("{{ score }}", str::to_owned).unwrap(), "{{ '{' }}{ score }}");
+        assert_eq!(text("{{{registry}}}", str::to_owned).unwrap(), "{{ '{' }}{{ registry }}}");
+    }
+
+    proptest! {
+        #[test]
+        fn pieces_lose_nothing(template in r#"([{}" \\é_a]|\{\{score\}\}){0,24}"#) {
+            let joined: String = pieces(&template)
+                .into_iter()
+                .map(|piece| match piece {
+                    Piece::Text(text) => text.to_owned(),
+                    Piece::Variable(name) => format!("{{{{{name}}}}}"),
+                })
+                .collect();
+            prop_assert_eq!(&joined, &template);
+            if let Ok(translated) = json_leaf(&template) {
+                prop_assert!(!translated.to_string().contains("\\u0000"));
+            }
+        }
+    }
+}

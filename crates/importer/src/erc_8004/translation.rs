@@ -1,0 +1,138 @@
+//! One of the backend's triggers as Bowline's, with what stands in the way of enabling it.
+//!
+//! A part that cannot be translated, or that the node rejects, is left out, and the trigger stays disabled with the reason in
+//! its description. Its first condition is always the one that excludes the logs that have fired.
+
+use bowline_triggers::{BreakerInput, ConditionInput, FieldProblem, TriggerInput};
+use serde_json::Value;
+
+use super::fired_logs::FiredLogs;
+use super::source_triggers::SourceTrigger;
+use super::{actions, conditions};
+
+const DESCRIPTION_CHARS_MAX: usize = 1_000;
+const NAME_CHARS_MAX: usize = 255;
+
+/// A translated trigger.
+#[derive(Debug)]
+pub(super) struct Translation {
+    /// Without the first condition, and disabled.
+    definition: TriggerInput,
+    /// The source's ID of each action in the definition.
+    action_ids: Vec<i64>,
+    /// Holds for the logs that have not fired.
+    pub(super) unfired: ConditionInput,
+    /// Why it must stay disabled.
+    pub(super) obstacles: Vec<String>,
+    /// What differs without keeping it disabled.
+    pub(super) remarks: Vec<String>,
+}
+
+impl Translation {
+    /// `None` if the backend has no such registry.
+    pub(super) fn of(trigger: &SourceTrigger, fired: &FiredLogs) -> Option<Self> {
+        conditions::event_types(&trigger.registry)?;
+        let mut obstacles = Vec::new();
+        let mut remarks = Vec::new();
+        let mut translated_conditions = conditions::translate(trigger, &mut obstacles);
+        if trigger.has_damaged_part {
+            obstacles.push("one of its rows is damaged".to_owned());
+            translated_conditions.push(conditions::never());
+        }
+        let mut translated_actions = Vec::new();
+        let mut action_ids = Vec::new();
+        for action in &trigger.actions {
+            match actions::translate(action) {
+                Ok((input, ignored)) => {
+                    if !ignored.is_empty() {
+                        let names = ignored.join("`, `");
+                        remarks.push(format!(
+                            "action {} ignores `{names}`, as it did in the backend",
+                            action.id
+                        ));
+                    }
+                    translated_actions.push(input);
+                    action_ids.push(action.id);
+                }
+                Err(cause) => {
+                    obstacles.push(format!("action {} (`{}`): {cause}", action.id, action.action_type))
+                }
+            }
+        }
+        let name: String = trigger.name.chars().take(NAME_CHARS_MAX).collect();
+        let definition = TriggerInput {
+            name: if name.is_empty() { trigger.id.clone() } else { name },
+            description: trigger.description.clone(),
+            chain_id: trigger.chain_id,
+            registry: Some(trigger.registry.clone()),
+            enabled: false,
+            signed_by: None,
+            conditions: translated_conditions,
+            actions: translated_actions,
+            breaker: trigger.circuit_breaker_config.as_ref().map(breaker),
+        };
+        Some(Self { definition, action_ids, unfired: fired.condition(trigger), obstacles, remarks })
+    }
+
+    /// Changes only when the backend's definition does.
+    pub(super) fn definition(&self) -> &TriggerInput {
+        &self.definition
+    }
+
+    /// The trigger to store.
+    pub(super) fn input(&self, should_be_enabled: bool) -> TriggerInput {
+        let mut input = self.definition.clone();
+        input.conditions.insert(0, self.unfired.clone());
+        input.enabled = should_be_enabled && self.obstacles.is_empty();
+        if !self.obstacles.is_empty() {
+            let original = input.description.unwrap_or_default();
+            input.description =
+                Some(format!("Imported incomplete: {}. {original}", self.obstacles.join("; ")));
+        }
+        input.description = input.description.map(|text| text.chars().take(DESCRIPTION_CHARS_MAX).collect());
+        input
+    }
+
+    /// Takes out the part that the node has rejected. Returns `false` if the problem is not in a part that can be taken out.
+    pub(super) fn remove(&mut self, problem: &FieldProblem) -> bool {
+        let FieldProblem { field, problem } = problem;
+        if let Some((index, setting)) =
+            indexed(field, "actions").filter(|(index, _)| *index < self.action_ids.len())
+        {
+            let action = self.definition.actions.remove(index);
+            let id = self.action_ids.remove(index);
+            self.obstacles.push(format!("action {id} (`{}`): {setting} {problem}", action.action_type));
+            return true;
+        }
+        if let Some((index, setting)) = indexed(field, "conditions")
+            && let Some(condition) =
+                index.checked_sub(1).and_then(|index| self.definition.conditions.get_mut(index))
+            && *condition != conditions::never()
+        {
+            self.obstacles.push(format!("condition `{}`: {setting} {problem}", condition.condition_type));
+            *condition = conditions::never();
+            return true;
+        }
+        if field.starts_with("breaker.") && self.definition.breaker.take().is_some() {
+            self.remarks
+                .push(format!("its circuit breaker has the default settings, because {field} {problem}"));
+            return true;
+        }
+        false
+    }
+}
+
+/// Splits `actions[2].config.url` into 2 and `config.url`.
+fn indexed<'f>(field: &'f str, list: &str) -> Option<(usize, &'f str)> {
+    let (index, setting) = field.strip_prefix(list)?.strip_prefix('[')?.split_once(']')?;
+    Some((index.parse().ok()?, setting.trim_start_matches('.')))
+}
+
+fn breaker(config: &Value) -> BreakerInput {
+    let number = |name: &str| config[name].as_u64().map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+    BreakerInput {
+        failure_threshold: number("failure_threshold"),
+        recovery_timeout_seconds: number("recovery_timeout_seconds"),
+        half_open_max_calls: number("half_open_max_calls"),
+    }
+}

@@ -1,0 +1,136 @@
+//! One run of an import: the node that it writes to, its report, and what it remembers for the next run.
+//!
+//! Records say where data came from. They are signed events in each organization's `imports` stream, so they are backed up,
+//! exported and proven like any other. Marks are the importer's own notes, such as how far a stream has come.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use bowline_causation::{Automation, Journal, NewEvent, names};
+use bowline_line::Handle;
+use bowline_node::Config;
+use bowline_store::features::{self, Feature};
+use bowline_store::{StoreError, shared_records};
+use bowline_types::{StreamId, TenantId};
+use bowline_ves::{SecretKey, SequencerSigner};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::{ImportError, Options, Progress, Report};
+
+/// The state of a run, which a product's module is given.
+#[derive(Debug)]
+pub(crate) struct Import<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) options: &'a Options,
+    pub(crate) progress: &'a dyn Progress,
+    pub(crate) line: Handle,
+    /// The journal, and the ports that the node's parts provide.
+    pub(crate) automation: Automation,
+    pub(crate) report: Report,
+    /// The organizations whose origin this run has recorded.
+    announced: HashSet<TenantId>,
+}
+
+impl<'a> Import<'a> {
+    pub(crate) async fn begin(
+        config: &'a Config,
+        automation: Automation,
+        options: &'a Options,
+        progress: &'a dyn Progress,
+    ) -> Result<Self, ImportError> {
+        let line = automation.journal().line().clone();
+        features::require(&line.store.engine(), Feature::IMPORTED_HISTORY).await?;
+        Ok(Self {
+            config,
+            options,
+            progress,
+            line,
+            automation,
+            report: Report::default(),
+            announced: HashSet::new(),
+        })
+    }
+
+    /// The signer for imported events. Its receipts have the node's key and [`names::IMPORT_SEQUENCER`], which tells verifiers
+    /// that the node did not order these events, and keeps triggers from matching them.
+    pub(crate) async fn history_signer(&self) -> Result<Arc<SequencerSigner>, ImportError> {
+        let key = SecretKey::from_seed(self.line.current_signer().key.seed());
+        let sequencer_id = names::IMPORT_SEQUENCER;
+        let public_key = key.public().to_bytes();
+        let record =
+            self.line.store.register_sequencer_key(sequencer_id, public_key, self.line.clock.now()).await?;
+        let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
+        let shares_attestations = self.config.line.attestation_version > 2;
+        Ok(Arc::new(if shares_attestations { signer } else { signer.with_individual_attestations() }))
+    }
+
+    /// Records that an organization has data from `source`, a description without credentials. Call it before writing that data.
+    pub(crate) async fn record_origin(
+        &mut self,
+        tenant_id: TenantId,
+        source: &Value,
+    ) -> Result<(), ImportError> {
+        // The nil tenant stands for all organizations, and has no streams.
+        if tenant_id == TenantId::NIL || !self.announced.insert(tenant_id) {
+            return Ok(());
+        }
+        self.record(tenant_id, "import.started", "source", json!({ "source": source })).await
+    }
+
+    /// Appends a signed record, unless an equal one exists. `payload` MUST be an object; the product's name is added to it.
+    pub(crate) async fn record(
+        &self,
+        tenant_id: TenantId,
+        event_type: &str,
+        subject: &str,
+        mut payload: Value,
+    ) -> Result<(), ImportError> {
+        payload["product"] = json!(self.options.product.as_str());
+        let record = NewEvent {
+            stream: StreamId::new(tenant_id, names::IMPORTS_STORE),
+            signer: names::JOURNAL_SIGNER,
+            event_id: Journal::pointer_id(&format!("{event_type}/{subject}/{payload}")),
+            event_type: event_type.to_owned(),
+            entity: (names::IMPORT.to_owned(), subject.to_owned()),
+            base_version: None,
+            payload,
+        };
+        Box::pin(self.automation.journal().record(record)).await?;
+        Ok(())
+    }
+
+    /// The value of a mark of this product.
+    pub(crate) async fn mark(&self, name: &str) -> Result<Option<String>, StoreError> {
+        shared_records::get(&self.line.store.engine(), &self.mark_name(name)).await
+    }
+
+    /// The marks whose names start with `prefix`, by the rest of their names.
+    pub(crate) async fn marks(&self, prefix: &str) -> Result<BTreeMap<String, String>, StoreError> {
+        let prefix = self.mark_name(prefix);
+        let records = shared_records::list(&self.line.store.engine(), &prefix).await?;
+        Ok(records.into_iter().map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect())
+    }
+
+    /// Sets a mark. Call it after the write that it stands for, so that an interruption repeats that write.
+    pub(crate) async fn set_mark(&self, name: &str, value: &str) -> Result<(), ImportError> {
+        let previous = self.mark(name).await?;
+        if previous.as_deref() == Some(value) {
+            return Ok(());
+        }
+        let engine = self.line.store.engine();
+        if shared_records::swap(&engine, &self.mark_name(name), previous, value.to_owned()).await? == value {
+            return Ok(());
+        }
+        Err(ImportError::Target("another import is writing to this store; run one at a time".to_owned()))
+    }
+
+    fn mark_name(&self, name: &str) -> String {
+        format!("import/{}/{name}", self.options.product.as_str())
+    }
+}
+
+/// A short value that changes with `text`, for marks that notice a change at the source.
+pub(crate) fn fingerprint(text: &str) -> String {
+    hex::encode(Sha256::digest(text))
+}

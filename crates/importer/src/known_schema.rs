@@ -1,0 +1,118 @@
+//! Compares a source's schema with the one that this version knows.
+//!
+//! A product's newer release can have tables, columns and migrations whose meaning is unknown here. Each is reported, so
+//! nothing is left behind silently. So is every known table that has rows and is not imported.
+
+use serde::Deserialize;
+
+use crate::source::{Row, Source};
+use crate::{Import, ImportError};
+
+/// Where sqlx records its migrations.
+const MIGRATIONS: &str = "_sqlx_migrations";
+
+/// What this version knows of a product's schema.
+#[derive(Debug)]
+pub(crate) struct KnownSchema {
+    /// The newest migration.
+    pub(crate) version: i64,
+    /// The tables that are read, each with its columns.
+    pub(crate) imported: &'static [(&'static str, &'static [&'static str])],
+    /// The tables that are left behind, in groups with the reason.
+    pub(crate) left_behind: &'static [(&'static [&'static str], &'static str)],
+    /// Whether a table has only bookkeeping, or data that follows from the imported tables.
+    pub(crate) is_derived: fn(&str) -> bool,
+}
+
+/// What the source says about itself.
+#[derive(Debug)]
+pub(crate) struct Installation {
+    /// Its newest migration, if it records them.
+    pub(crate) schema_version: Option<i64>,
+    /// Tells two sources apart, and is the same in a source's replicas and dumps.
+    pub(crate) id: String,
+}
+
+#[derive(Deserialize)]
+struct Migration {
+    version: i64,
+    success: bool,
+    installed_on: String,
+}
+
+impl KnownSchema {
+    /// Reports every difference between the two schemas.
+    pub(crate) async fn compare(
+        &self,
+        import: &mut Import<'_>,
+        source: &mut Source,
+    ) -> Result<Installation, ImportError> {
+        let installation = self.compare_migrations(import, source).await?;
+        let tables = source.tables().iter().filter(|(_, table)| !table.is_view);
+        let tables: Vec<_> = tables.map(|(name, table)| (name.clone(), table.columns.clone())).collect();
+        for (table, columns) in tables {
+            if let Some((_, known)) = self.imported.iter().find(|(name, _)| *name == table) {
+                for column in columns.iter().filter(|column| !known.contains(&column.as_str())) {
+                    import
+                        .report
+                        .difference(format!("Column `{table}.{column}` is unknown and is not imported."));
+                }
+                continue;
+            }
+            if table == MIGRATIONS || (self.is_derived)(&table) {
+                continue;
+            }
+            let rows = source.count(&table).await?;
+            match self.left_behind.iter().find(|(names, _)| names.contains(&table.as_str())) {
+                Some(_) if rows == 0 => {}
+                Some((_, reason)) => {
+                    import
+                        .report
+                        .difference(format!("Table `{table}` (rows: {rows}) is not imported: {reason}."));
+                }
+                None => {
+                    import.report.difference(format!(
+                        "Table `{table}` (rows: {rows}) is unknown and is not imported."
+                    ));
+                }
+            }
+        }
+        Ok(installation)
+    }
+
+    async fn compare_migrations(
+        &self,
+        import: &mut Import<'_>,
+        source: &mut Source,
+    ) -> Result<Installation, ImportError> {
+        let mut migrations: Vec<Migration> = Vec::new();
+        if source.has_table(MIGRATIONS) {
+            migrations = source.query(&format!("SELECT * FROM {MIGRATIONS} ORDER BY version")).await?;
+        }
+        for migration in migrations.iter().filter(|migration| !migration.success) {
+            let row = format!("version={}", migration.version);
+            import.report.problem(MIGRATIONS, row, "this migration failed, so the schema may be incomplete");
+        }
+        let schema_version = migrations.last().map(|migration| migration.version);
+        if let Some(version) = schema_version.filter(|version| *version > self.version) {
+            import.report.difference(format!(
+                "Schema version {version} is unknown; the newest known one is {}. Only known tables and columns are imported.",
+                self.version
+            ));
+        }
+        let id = migrations.first().map_or(source.database(), |first| &first.installed_on);
+        Ok(Installation { schema_version, id: crate::import::fingerprint(id)[..16].to_owned() })
+    }
+}
+
+/// Why a credential cannot be imported: an unknown column might revoke or restrict it.
+pub(crate) fn unknown_restriction(import: &Import<'_>, row: &Row, known: &[&str]) -> Option<String> {
+    let columns = row.unknown_values(known);
+    if columns.is_empty() || import.options.ignores_unknown_columns {
+        return None;
+    }
+    Some(format!(
+        "the unknown column `{}` has a value and may restrict this key; if it does not, pass --ignore-unknown-columns",
+        columns.join("`, `")
+    ))
+}

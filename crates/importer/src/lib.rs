@@ -1,0 +1,180 @@
+//! Copies the data of the products that Bowline replaces into a node's store.
+//!
+//! An import only reads its source. It can be interrupted and repeated, and each run catches up with the source. What it cannot
+//! bring along is named in its [`Report`]. A dry run is the same import into a temporary store, so no source has a second code
+//! path. Each product is a module with one function, `run(&mut Import)`.
+
+mod api_keys;
+#[cfg(feature = "approvals")]
+mod cewce;
+#[cfg(feature = "triggers")]
+mod erc_8004;
+mod error;
+mod import;
+mod known_schema;
+mod report;
+#[cfg(feature = "casper")]
+mod sidecar;
+mod source;
+mod stateset;
+
+use std::fmt::Debug;
+
+use bowline_node::{Config, Node};
+use bowline_runtime::Shutdown;
+use bowline_types::Secret;
+
+pub use error::ImportError;
+use import::Import;
+pub use report::{Count, Problem, Report};
+
+/// A product whose data can be imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    /// The StateSet sequencer.
+    StateSet,
+    /// The ERC-8004 trigger backend.
+    Erc8004,
+    /// The Casper sidecar.
+    CasperSidecar,
+    /// The CEWCE workflow backend.
+    Cewce,
+}
+
+impl Product {
+    /// Every product.
+    pub const ALL: [Self; 4] = [Self::StateSet, Self::Erc8004, Self::CasperSidecar, Self::Cewce];
+
+    /// Its name on the command line and in stored records.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::StateSet => "stateset",
+            Self::Erc8004 => "erc-8004",
+            Self::CasperSidecar => "casper-sidecar",
+            Self::Cewce => "cewce",
+        }
+    }
+}
+
+/// What to import.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The product that wrote the source.
+    pub product: Product,
+    /// A PostgreSQL URL, or the path of an SQLite file.
+    pub source: Secret,
+    /// Import into a temporary store, and leave the node's own untouched.
+    pub is_dry_run: bool,
+    /// The product has stopped for good, so the imported triggers may take over.
+    pub is_final: bool,
+    /// Import credentials although they have values in columns that this version does not know.
+    pub ignores_unknown_columns: bool,
+    /// Import StateSet's payloads with each integer above 2^53 as it was signed, which is rounded.
+    pub rounds_large_numbers: bool,
+}
+
+/// Shows how far an import has come.
+pub trait Progress: Debug + Send + Sync {
+    /// A step with `total` items begins, and the previous one has ended.
+    fn begin(&self, step: &str, total: u64);
+
+    /// So many more items of the step are done.
+    fn advance(&self, items: u64);
+}
+
+/// Imports into the store of these settings. No other process may have their data folder.
+///
+/// # Errors
+/// The import could not continue. What it has written stays valid, and the next run resumes.
+pub async fn run(config: Config, options: &Options, progress: &dyn Progress) -> Result<Report, ImportError> {
+    // The source is checked first, so that a wrong command line creates no data folder.
+    check_source(options, &config).await?;
+    #[cfg(feature = "approvals")]
+    let config = {
+        let mut config = config;
+        config.approvals.enabled |= options.product == Product::Cewce;
+        config
+    };
+    if !options.is_dry_run {
+        return Box::pin(run_on_node(config, options, progress)).await;
+    }
+    let folder = tempfile::Builder::new().prefix("bowline-dry-run-").tempdir();
+    let folder =
+        folder.map_err(|error| ImportError::Target(format!("cannot create a temporary folder: {error}")))?;
+    let mut config = config;
+    config.data = folder.path().join("data");
+    config.store.url = None;
+    config.store.migrate_on_startup = true;
+    config.archive.destination = None;
+    config.backup.destination = None;
+    Box::pin(run_on_node(config, options, progress)).await
+}
+
+async fn check_source(options: &Options, config: &Config) -> Result<(), ImportError> {
+    if config.store.url.as_ref().is_some_and(|url| url.reveal() == options.source.reveal()) {
+        let problem =
+            "the source is also this node's store: point DATABASE_URL at a new database, or unset it";
+        return Err(ImportError::Usage(problem.to_owned()));
+    }
+    let required = match options.product {
+        Product::StateSet => "ves_events",
+        Product::Erc8004 => "trigger_conditions",
+        #[cfg(feature = "casper")]
+        Product::CasperSidecar => return sidecar::check_source(&options.source).await,
+        #[cfg(not(feature = "casper"))]
+        Product::CasperSidecar => return Ok(()),
+        Product::Cewce => "workflow_templates",
+    };
+    let source = source::Source::open(&options.source).await?;
+    // Bowline's own schema has tables of the same names.
+    if source.has_table(required) && !source.has_table("change_epochs") {
+        return Ok(());
+    }
+    let product = options.product.as_str();
+    Err(ImportError::Usage(format!("database `{}` was not written by `{product}`", source.database())))
+}
+
+async fn run_on_node(
+    config: Config,
+    options: &Options,
+    progress: &dyn Progress,
+) -> Result<Report, ImportError> {
+    let node = Box::pin(Node::for_maintenance(config.clone())).await?;
+    let automation = node.automation().clone();
+    let stop = Shutdown::new();
+    let importing = async {
+        let result = Box::pin(import(&config, automation, options, progress)).await;
+        stop.begin();
+        result
+    };
+    let (report, stopped) = tokio::join!(importing, Box::pin(node.run(stop.begun())));
+    let report = report?;
+    stopped?;
+    Ok(report)
+}
+
+async fn import(
+    config: &Config,
+    automation: bowline_causation::Automation,
+    options: &Options,
+    progress: &dyn Progress,
+) -> Result<Report, ImportError> {
+    let mut import = Import::begin(config, automation, options, progress).await?;
+    match options.product {
+        #[cfg(feature = "casper")]
+        Product::CasperSidecar => Box::pin(sidecar::run(&mut import)).await?,
+        Product::StateSet => Box::pin(stateset::run(&mut import)).await?,
+        #[cfg(feature = "approvals")]
+        Product::Cewce => Box::pin(cewce::run(&mut import)).await?,
+        #[cfg(feature = "triggers")]
+        Product::Erc8004 => Box::pin(erc_8004::run(&mut import)).await?,
+        #[allow(unreachable_patterns, reason = "a build can leave out a product's subsystem")]
+        other => {
+            let product = other.as_str();
+            return Err(ImportError::Usage(format!(
+                "this build lacks the subsystem that replaces `{product}`"
+            )));
+        }
+    }
+    Ok(import.report)
+}

@@ -1,0 +1,63 @@
+//! What an import did, what will differ after the switch, and which rows it could not import.
+//!
+//! A difference is expected and needs at most a decision. A problem means that data is missing in Bowline, and fails the command.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+/// The result of an import.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Report {
+    /// By kind of item, such as `events`.
+    pub counts: BTreeMap<&'static str, Count>,
+    /// What behaves differently in Bowline, or is left behind on purpose.
+    pub differences: Vec<String>,
+    /// The rows that are damaged, or that conflict with Bowline's data.
+    pub problems: Vec<Problem>,
+    /// What the operator must still do.
+    pub next_steps: Vec<String>,
+}
+
+/// The items of one kind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Count {
+    /// Created or updated by this run.
+    pub imported: u64,
+    /// Imported by an earlier run.
+    pub unchanged: u64,
+}
+
+/// A row that was not imported.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    /// The source's table.
+    pub table: String,
+    /// The row's key.
+    pub row: String,
+    /// What is wrong with it.
+    pub cause: String,
+}
+
+impl Report {
+    pub(crate) fn imported(&mut self, kind: &'static str, items: u64) {
+        self.counts.entry(kind).or_default().imported += items;
+    }
+
+    pub(crate) fn unchanged(&mut self, kind: &'static str, items: u64) {
+        self.counts.entry(kind).or_default().unchanged += items;
+    }
+
+    /// Counts one item as imported or unchanged.
+    pub(crate) fn count(&mut self, kind: &'static str, has_changed: bool) {
+        if has_changed { self.imported(kind, 1) } else { self.unchanged(kind, 1) }
+    }
+
+    pub(crate) fn difference(&mut self, text: impl Into<String>) {
+        self.differences.push(text.into());
+    }
+
+    pub(crate) fn problem(&mut self, table: &str, row: impl ToString, cause: impl Into<String>) {
+        self.problems.push(Problem { table: table.to_owned(), row: row.to_string(), cause: cause.into() });
+    }
+}

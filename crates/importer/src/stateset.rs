@@ -1,0 +1,77 @@
+//! The StateSet sequencer's database.
+//!
+//! Keys come first, because every event is verified again, and revocations must not wait for a long import. A stream keeps its
+//! numbers, so it stops at its first damaged event. Commitments are recomputed from the imported events before they are stored.
+
+mod agent_keys;
+mod api_keys;
+mod commitments;
+mod event_row;
+mod events;
+mod large_numbers;
+mod schemas;
+mod stream_writer;
+
+use serde_json::Value;
+
+use crate::known_schema::KnownSchema;
+use crate::source::Source;
+use crate::{Import, ImportError};
+
+const SCHEMA: KnownSchema = KnownSchema {
+    version: 16,
+    imported: &[
+        (agent_keys::TABLE, agent_keys::COLUMNS),
+        (api_keys::TABLE, api_keys::COLUMNS),
+        (commitments::TABLE, commitments::COLUMNS),
+        (event_row::TABLE, event_row::COLUMNS),
+        (event_row::RECEIPTS_TABLE, event_row::RECEIPT_COLUMNS),
+        (schemas::TABLE, schemas::COLUMNS),
+    ],
+    left_behind: &[
+        (&["events", "commitments"], "it belongs to the legacy API, whose events have no VES signature"),
+        (&["ves_validity_proofs", "ves_compliance_proofs"], "STARK proofs are not supported"),
+        (&["x402_payment_intents", "x402_payment_batches"], "x402 payments are not supported"),
+        (&["dead_letter_events"], "retry or discard these events before the switch"),
+        (&["ves_rejections", "rejected_events_log"], "rejected events are not history"),
+        (&["audit_log", "key_rotation_audit_log", "group_key_audit_log"], "keep a dump for its entries"),
+        (&["agent_sync_state", "projection_checkpoints"], "clients keep their own positions"),
+        (&["key_rotation_policies", "scheduled_key_rotations"], "rotate keys with `bowline keys rotate`"),
+        (
+            &["agent_encryption_keys", "encryption_key_groups", "encryption_key_group_members"],
+            "register encryption keys again; encrypted payloads are imported as they are",
+        ),
+    ],
+    is_derived: |table| {
+        [
+            "entity_versions",
+            "event_command_dedupe",
+            "key_usage_counters",
+            "sequence_counters",
+            "ves_command_dedupe",
+            "ves_sequence_counters",
+            "x402_nonce_tracking",
+            "x402_sequence_counters",
+        ]
+        .contains(&table)
+    },
+};
+
+/// The source with its description for the records.
+#[derive(Debug)]
+struct Database {
+    source: Source,
+    origin: Value,
+}
+
+pub(crate) async fn run(import: &mut Import<'_>) -> Result<(), ImportError> {
+    let mut source = Source::open(&import.options.source).await?;
+    let installation = SCHEMA.compare(import, &mut source).await?;
+    let origin = source.description(installation.schema_version);
+    let mut database = Database { source, origin };
+    Box::pin(api_keys::run(import, &mut database, &installation)).await?;
+    let keys = Box::pin(agent_keys::run(import, &mut database)).await?;
+    Box::pin(schemas::run(import, &mut database, &installation)).await?;
+    let heads = Box::pin(events::run(import, &mut database, keys)).await?;
+    Box::pin(commitments::run(import, &mut database, &heads)).await
+}

@@ -1,0 +1,217 @@
+//! StateSet's commitments, and the references to their anchors.
+//!
+//! A commitment keeps its ID and time, and is stored only if the imported events give the same Merkle root and state root.
+//! Anchors go into a record and not onto the commitment: StateSet's contract has another ABI, so no node could confirm them.
+
+use bowline_store::StoreError;
+use bowline_types::{BatchId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::{Commitment, Hash};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Database;
+use super::events::ImportedHeads;
+use crate::source::{Bytes, Row};
+use crate::{Import, ImportError};
+
+pub(super) const TABLE: &str = "ves_commitments";
+pub(super) const COLUMNS: &[&str] = &[
+    "batch_id",
+    "tenant_id",
+    "store_id",
+    "ves_version",
+    "tree_depth",
+    "leaf_count",
+    "padded_leaf_count",
+    "merkle_root",
+    "prev_state_root",
+    "new_state_root",
+    "sequence_start",
+    "sequence_end",
+    "committed_at",
+    "chain_id",
+    "chain_tx_hash",
+    "chain_block_number",
+    "anchored_at",
+];
+const KEY: &[&str] = &["batch_id"];
+const KIND: &str = "commitments";
+
+/// Anchors in one record. A fixed number keeps the earlier records the same when a later run finds more.
+const RECORD_ANCHORS: usize = 200;
+
+#[derive(Deserialize)]
+struct CommitmentRow {
+    batch_id: BatchId,
+    tenant_id: TenantId,
+    store_id: StoreId,
+    ves_version: u32,
+    tree_depth: u32,
+    leaf_count: u32,
+    padded_leaf_count: u32,
+    merkle_root: Bytes,
+    prev_state_root: Bytes,
+    new_state_root: Bytes,
+    sequence_start: u64,
+    sequence_end: u64,
+    committed_at: Timestamp,
+    chain_id: Option<i64>,
+    chain_tx_hash: Option<Bytes>,
+    chain_block_number: Option<i64>,
+    anchored_at: Option<Timestamp>,
+}
+
+#[derive(Deserialize)]
+struct CommittedStream {
+    tenant_id: TenantId,
+    store_id: StoreId,
+}
+
+pub(super) async fn run(
+    import: &mut Import<'_>,
+    database: &mut Database,
+    heads: &ImportedHeads,
+) -> Result<(), ImportError> {
+    import.progress.begin(KIND, database.source.count(TABLE).await?);
+    let select = "SELECT DISTINCT tenant_id, store_id FROM ves_commitments ORDER BY tenant_id, store_id";
+    let mut anchor_count = 0;
+    for CommittedStream { tenant_id, store_id } in database.source.query(select).await? {
+        let stream = StreamId::new(tenant_id, store_id);
+        anchor_count +=
+            copy_chain(import, database, stream, heads.get(&stream).copied().unwrap_or(0)).await?;
+    }
+    if anchor_count > 0 {
+        import.report.difference(format!(
+            "References to StateSet's anchors (count: {anchor_count}) are kept in each tenant's `imports` stream. Bowline \
+             uses another contract, so it lists these commitments as not anchored, and anchors them again if it is set up to."
+        ));
+    }
+    Ok(())
+}
+
+/// Copies a stream's commitments up to the first that fails, and returns how many of them have an anchor.
+async fn copy_chain(
+    import: &mut Import<'_>,
+    database: &mut Database,
+    stream: StreamId,
+    head: u64,
+) -> Result<u64, ImportError> {
+    let StreamId { tenant_id, store_id } = stream;
+    let select = format!(
+        "SELECT * FROM ves_commitments WHERE tenant_id = '{tenant_id}' AND store_id = '{store_id}'
+         ORDER BY sequence_start, committed_at"
+    );
+    let mut cursor = database.source.cursor(&select).await?;
+    let mut anchors = Vec::new();
+    let mut anchor_count = 0;
+    let mut has_failed = false;
+    let mut later_rows = 0;
+    while let Some(rows) = database.source.page(&mut cursor).await? {
+        import.progress.advance(rows.len() as u64);
+        for row in rows {
+            if has_failed {
+                later_rows += 1;
+                continue;
+            }
+            match copy(import, &row, head).await? {
+                Ok(anchor) => {
+                    anchor_count += u64::from(anchor.is_some());
+                    anchors.extend(anchor);
+                }
+                Err(cause) => {
+                    import.report.problem(TABLE, row.name(KEY), cause);
+                    has_failed = true;
+                }
+            }
+            if anchors.len() == RECORD_ANCHORS {
+                record_anchors(import, stream, std::mem::take(&mut anchors)).await?;
+            }
+        }
+    }
+    if !anchors.is_empty() {
+        record_anchors(import, stream, anchors).await?;
+    }
+    if later_rows > 0 {
+        let cause =
+            format!("the later commitments (count: {later_rows}) depend on one that was not imported");
+        import.report.problem(TABLE, format!("tenant_id={tenant_id} store_id={store_id}"), cause);
+    }
+    Ok(anchor_count)
+}
+
+/// Returns the commitment's anchor, if it has one. The inner error is why it cannot be imported.
+async fn copy(
+    import: &mut Import<'_>,
+    row: &Row,
+    head: u64,
+) -> Result<Result<Option<Value>, String>, StoreError> {
+    let (commitment, anchor) = match read(row) {
+        Ok(read) => read,
+        Err(cause) => return Ok(Err(cause)),
+    };
+    if commitment.sequence_end > head {
+        return Ok(Err(format!(
+            "it covers events up to {}, which were not all imported",
+            commitment.sequence_end
+        )));
+    }
+    let store = &import.line.store;
+    if let Some(stored) = store.commitment(commitment.batch_id).await? {
+        if stored.commitment != commitment {
+            return Ok(Err("it has changed since an earlier run imported it".to_owned()));
+        }
+        import.report.unchanged(KIND, 1);
+        return Ok(Ok(anchor));
+    }
+    let previous = store.last_commitment(commitment.stream).await?.map(|record| record.commitment);
+    if let Err(error) = commitment.follows(previous.as_ref()) {
+        return Ok(Err(format!("it does not continue the stream's commitments in Bowline: {error}")));
+    }
+    if !import.line.commitments.import(&commitment).await? {
+        return Ok(Err("its Merkle root does not match the events that it covers".to_owned()));
+    }
+    import.report.imported(KIND, 1);
+    Ok(Ok(anchor))
+}
+
+fn read(row: &Row) -> Result<(Commitment, Option<Value>), String> {
+    let row: CommitmentRow = row.parse()?;
+    let commitment = Commitment {
+        batch_id: row.batch_id,
+        stream: StreamId::new(row.tenant_id, row.store_id),
+        ves_version: row.ves_version,
+        tree_depth: row.tree_depth,
+        leaf_count: row.leaf_count,
+        padded_leaf_count: row.padded_leaf_count,
+        merkle_root: Hash::new(row.merkle_root.fixed("merkle_root")?),
+        prev_state_root: Hash::new(row.prev_state_root.fixed("prev_state_root")?),
+        new_state_root: Hash::new(row.new_state_root.fixed("new_state_root")?),
+        sequence_start: row.sequence_start,
+        sequence_end: row.sequence_end,
+        committed_at: row.committed_at,
+        corrects: None,
+    };
+    commitment.check().map_err(|error| error.to_string())?;
+    let anchor = (row.chain_tx_hash.is_some() || row.anchored_at.is_some()).then(|| {
+        json!({
+            "batch_id": row.batch_id,
+            "sequence_start": row.sequence_start,
+            "sequence_end": row.sequence_end,
+            "merkle_root": row.merkle_root.prefixed(),
+            "chain_id": row.chain_id,
+            "chain_tx_hash": row.chain_tx_hash.as_ref().map(Bytes::prefixed),
+            "chain_block_number": row.chain_block_number,
+            "anchored_at": row.anchored_at,
+        })
+    });
+    Ok((commitment, anchor))
+}
+
+async fn record_anchors(
+    import: &Import<'_>,
+    stream: StreamId,
+    anchors: Vec<Value>,
+) -> Result<(), ImportError> {
+    let payload = json!({ "store_id": stream.store_id, "anchors": anchors });
+    import.record(stream.tenant_id, "import.anchors", &stream.store_id.to_string(), payload).await
+}

@@ -1,0 +1,236 @@
+//! Reads StateSet's streams, one after the other.
+//!
+//! The next page is fetched and verified while the previous one is written, and at most three are in memory. After a stream's
+//! first damaged row nothing more of it is written, but the rest is still verified, so that one run names all damage.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bowline_store::StoreError;
+use bowline_types::{StoreId, StreamId, TenantId, public_tenant};
+use rayon::prelude::*;
+use serde::Deserialize;
+use tokio::sync::mpsc;
+
+use super::Database;
+use super::agent_keys::SigningKeys;
+use super::event_row::{self, KEY, OriginalEvent, TABLE};
+use super::stream_writer::StreamWriter;
+use crate::source::{Row, Source};
+use crate::{Import, ImportError, Options};
+
+/// Rows that one core verifies at a time.
+const CHUNK_ROWS: usize = 256;
+/// Damaged rows of one stream that are named. Further ones are counted.
+const NAMED_ROWS_MAX: u64 = 1_000;
+
+/// The last number up to which each stream is in Bowline.
+pub(super) type ImportedHeads = HashMap<StreamId, u64>;
+
+#[derive(Deserialize)]
+struct SourceStream {
+    tenant_id: TenantId,
+    store_id: StoreId,
+    first: Option<i64>,
+    last: Option<i64>,
+    /// The last number that StateSet has assigned.
+    counter: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct DifferentVersions {
+    tenant_id: TenantId,
+    store_id: StoreId,
+    entities: u64,
+    example: String,
+}
+
+/// Verified events, and the rows among them that failed.
+type Page = Vec<Result<OriginalEvent, DamagedRow>>;
+
+struct DamagedRow {
+    name: String,
+    cause: String,
+}
+
+pub(super) async fn run(
+    import: &mut Import<'_>,
+    database: &mut Database,
+    keys: SigningKeys,
+) -> Result<ImportedHeads, ImportError> {
+    let streams = list_streams(&mut database.source).await?;
+    let total = streams.iter().map(|stream| stream.last.unwrap_or(0).max(0).unsigned_abs()).sum();
+    import.progress.begin("events", total);
+    let keys = Arc::new(keys);
+    let signer = import.history_signer().await?;
+    let mut heads = ImportedHeads::new();
+    for found in streams {
+        let stream = StreamId::new(found.tenant_id, found.store_id);
+        let name = format!("tenant_id={} store_id={}", stream.tenant_id, stream.store_id);
+        if stream.tenant_id == public_tenant() || found.first.is_some_and(|first| first < 1) {
+            import.report.problem(TABLE, name, "the stream has a reserved tenant ID, or a number below 1");
+            continue;
+        }
+        let last = found.last.unwrap_or(0);
+        if let Some(counter) = found.counter.filter(|counter| *counter > last) {
+            let cause =
+                format!("events {} to {counter} were acknowledged, but their rows are missing", last + 1);
+            import.report.problem(TABLE, &name, cause);
+        }
+        import.record_origin(stream.tenant_id, &database.origin).await?;
+        let mut writer = StreamWriter::resume(import, stream, Arc::clone(&signer)).await?;
+        if writer.recorded() > last.unsigned_abs() {
+            let cause =
+                format!("it ends at {last}, but an earlier run imported {} events", writer.recorded());
+            import.report.problem(TABLE, name, cause);
+            continue;
+        }
+        Box::pin(copy_stream(import, &mut database.source, &keys, &mut writer)).await?;
+        heads.insert(stream, writer.finish(&mut import.report));
+    }
+    if heads.values().any(|head| *head > 0) {
+        import.report.difference(
+            "Imported events have new receipts, which are marked as imported and signed with Bowline's key. StateSet's \
+             receipts are kept in each tenant's `imports` stream.",
+        );
+    }
+    compare_entity_versions(import, &mut database.source).await?;
+    Ok(heads)
+}
+
+async fn list_streams(source: &mut Source) -> Result<Vec<SourceStream>, ImportError> {
+    let events = "SELECT tenant_id, store_id, min(sequence_number) AS first, max(sequence_number) AS last
+        FROM ves_events GROUP BY tenant_id, store_id";
+    if !source.has_table("ves_sequence_counters") {
+        return source.query(&format!("{events} ORDER BY tenant_id, store_id")).await;
+    }
+    let select = format!(
+        "SELECT tenant_id, store_id, first, last, current_sequence AS counter
+         FROM ({events}) AS e FULL JOIN ves_sequence_counters USING (tenant_id, store_id)
+         WHERE last IS NOT NULL OR current_sequence > 0 ORDER BY tenant_id, store_id"
+    );
+    source.query(&select).await
+}
+
+async fn copy_stream(
+    import: &mut Import<'_>,
+    source: &mut Source,
+    keys: &Arc<SigningKeys>,
+    writer: &mut StreamWriter,
+) -> Result<(), ImportError> {
+    let stream = writer.stream();
+    // The last imported event is read again, which shows that the source still has the same history.
+    let from = writer.recorded().max(1);
+    import.progress.advance(from - 1);
+    import.report.unchanged("events", from - 1);
+    let (sender, mut receiver) = mpsc::channel::<Page>(1);
+    let reading = async move {
+        let mut cursor = source.cursor(&event_row::select(stream, from)).await?;
+        while let Some(rows) = source.page(&mut cursor).await? {
+            if sender.send(verify(rows, Arc::clone(keys)).await?).await.is_err() {
+                break;
+            }
+        }
+        source.close(&mut cursor).await
+    };
+    let writing = async {
+        let mut next = from;
+        let mut damaged_rows = 0;
+        while let Some(page) = receiver.recv().await {
+            import.progress.advance(page.len() as u64);
+            let mut events = Vec::with_capacity(page.len());
+            for row in page {
+                // After a damaged row, whose number may be unreadable, gaps can no longer be told.
+                let row =
+                    row.and_then(|event| if damaged_rows == 0 { follows(event, next) } else { Ok(event) });
+                let row = row.and_then(|event| check_rounding(event, import.options));
+                next += 1;
+                match row {
+                    Ok(event) if damaged_rows == 0 => events.push(event),
+                    Ok(_) => {}
+                    Err(DamagedRow { name, cause }) => {
+                        damaged_rows += 1;
+                        if damaged_rows <= NAMED_ROWS_MAX {
+                            import.report.problem(TABLE, name, cause);
+                        }
+                    }
+                }
+            }
+            Box::pin(writer.write(import, events)).await?;
+        }
+        Ok(damaged_rows)
+    };
+    let ((), damaged_rows) = tokio::try_join!(reading, writing)?;
+    if damaged_rows > 0 {
+        let name = format!("tenant_id={} store_id={}", stream.tenant_id, stream.store_id);
+        let imported = writer.recorded();
+        let cause =
+            format!("the stream is imported only up to number {imported} (damaged rows: {damaged_rows})");
+        import.report.problem(TABLE, name, cause);
+    }
+    Ok(())
+}
+
+fn follows(event: OriginalEvent, expected: u64) -> Result<OriginalEvent, DamagedRow> {
+    let number = event.place.sequence_number;
+    if number == expected {
+        return Ok(event);
+    }
+    let StreamId { tenant_id, store_id } = event.event.envelope.stream;
+    Err(DamagedRow {
+        name: format!("tenant_id={tenant_id} store_id={store_id} sequence_number={expected}"),
+        cause: format!("the row is missing; the next one has number {number}"),
+    })
+}
+
+/// Changing a payload is the operator's decision.
+fn check_rounding(event: OriginalEvent, options: &Options) -> Result<OriginalEvent, DamagedRow> {
+    let Some(number) = event.receipt.rounded_numbers.first().filter(|_| !options.rounds_large_numbers) else {
+        return Ok(event);
+    };
+    let StreamId { tenant_id, store_id } = event.event.envelope.stream;
+    Err(DamagedRow {
+        name: format!(
+            "tenant_id={tenant_id} store_id={store_id} sequence_number={}",
+            event.place.sequence_number
+        ),
+        cause: format!(
+            "its payload has the number {}, but its signature covers only {}; to import the signed number, pass \
+             --round-large-numbers",
+            number.stored, number.signed
+        ),
+    })
+}
+
+async fn verify(rows: Vec<Row>, keys: Arc<SigningKeys>) -> Result<Page, StoreError> {
+    let verify_chunk = move |chunk: &[Row]| {
+        let results = event_row::verify_rows(chunk, &keys).into_iter().zip(chunk);
+        let named =
+            results.map(|(result, row)| result.map_err(|cause| DamagedRow { name: row.name(KEY), cause }));
+        named.collect::<Page>()
+    };
+    let verified = tokio::task::spawn_blocking(move || {
+        rows.par_chunks(CHUNK_ROWS).flat_map_iter(verify_chunk).collect()
+    });
+    verified.await.map_err(|error| StoreError::Internal(error.to_string()))
+}
+
+/// StateSet counts an entity's legacy events towards its version. Bowline has only the VES events.
+async fn compare_entity_versions(import: &mut Import<'_>, source: &mut Source) -> Result<(), ImportError> {
+    if !source.has_table("entity_versions") {
+        return Ok(());
+    }
+    let select = "SELECT tenant_id, store_id, count(*) AS entities, min(entity_type || '/' || entity_id) AS example
+        FROM entity_versions FULL JOIN (
+            SELECT tenant_id, store_id, entity_type, entity_id, count(*) AS events FROM ves_events GROUP BY 1, 2, 3, 4
+        ) AS counted USING (tenant_id, store_id, entity_type, entity_id)
+        WHERE coalesce(version, 0) <> coalesce(events, 0) GROUP BY 1, 2 ORDER BY 1, 2";
+    for DifferentVersions { tenant_id, store_id, entities, example } in source.query(select).await? {
+        import.report.difference(format!(
+            "In stream {}, entity versions differ (entities: {entities}, such as `{example}`). A version is the number of \
+             the entity's VES events, so clients must read it again before they send a `base_version`.",
+            StreamId::new(tenant_id, store_id)
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! Writes the verified events of one StateSet stream.
+//!
+//! Each page is three steps: the events, the records with their original receipts, and the mark from which the next run
+//! resumes. An interruption between them repeats the page, whose stored events are then compared instead of appended.
+
+use std::sync::Arc;
+
+use bowline_store::key_bundles::{self, SignatureRecord};
+use bowline_store::{StoreError, VerifiedBatch, history};
+use bowline_types::{StreamId, Timestamp};
+use bowline_ves::{SequencerSigner, leaf_hash};
+use serde_json::json;
+
+use super::event_row::{OriginalEvent, OriginalReceipt, RECEIPTS_TABLE, TABLE};
+use crate::{Import, ImportError, Report};
+
+/// Receipts in one record. With post-quantum signatures, that is 430 KiB.
+const RECORD_HYBRID_RECEIPTS_MAX: usize = 64;
+
+/// A stream that is being imported.
+#[derive(Debug)]
+pub(super) struct StreamWriter {
+    stream: StreamId,
+    signer: Arc<SequencerSigner>,
+    /// The stream's last number in Bowline.
+    head: u64,
+    /// The last number whose original receipt is in a record.
+    recorded: u64,
+    /// Bowline has another event under one of the source's numbers.
+    has_conflict: bool,
+    latest_time: Option<Timestamp>,
+    tally: Tally,
+}
+
+/// The events of this run that differ in some way.
+#[derive(Debug, Default)]
+struct Tally {
+    raised_times: u64,
+    rounded_payloads: u64,
+    unsigned_receipts: u64,
+    missing_receipts: u64,
+}
+
+impl StreamWriter {
+    pub(super) async fn resume(
+        import: &Import<'_>,
+        stream: StreamId,
+        signer: Arc<SequencerSigner>,
+    ) -> Result<Self, ImportError> {
+        let head = import.line.store.head(stream).await?.map_or(0, |head| head.head);
+        let mark = import.mark(&mark_name(stream)).await?;
+        let recorded: u64 = mark.map_or(Ok(0), |mark| mark.parse()).map_err(StoreError::damaged)?;
+        let recorded = recorded.min(head);
+        Ok(Self {
+            stream,
+            signer,
+            head,
+            recorded,
+            has_conflict: false,
+            latest_time: None,
+            tally: Tally::default(),
+        })
+    }
+
+    pub(super) fn stream(&self) -> StreamId {
+        self.stream
+    }
+
+    pub(super) fn recorded(&self) -> u64 {
+        self.recorded
+    }
+
+    /// Writes events with consecutive numbers that follow those of the previous call.
+    pub(super) async fn write(
+        &mut self,
+        import: &mut Import<'_>,
+        mut events: Vec<OriginalEvent>,
+    ) -> Result<(), ImportError> {
+        if self.has_conflict || !self.matches_stored(import, &events).await? {
+            self.has_conflict = true;
+            return Ok(());
+        }
+        let known = events.iter().take_while(|event| event.place.sequence_number <= self.recorded).count();
+        import.report.unchanged("events", known as u64);
+        self.latest_time =
+            self.latest_time.max(events.drain(..known).map(|event| event.place.sequenced_at).max());
+        let Some(last) = events.last().map(|event| event.place.sequence_number) else { return Ok(()) };
+        for event in &events {
+            self.note_differences(&mut import.report, event);
+        }
+        let count = events.len() as u64;
+        let receipts = self.append(import, events).await?;
+        self.record(import, &receipts).await?;
+        import.set_mark(&mark_name(self.stream), &last.to_string()).await?;
+        self.recorded = last;
+        import.report.imported("events", count);
+        Ok(())
+    }
+
+    /// Reports the differences, and returns the number up to which the stream equals the source.
+    pub(super) fn finish(self, report: &mut Report) -> u64 {
+        let differences = [
+            (self.tally.raised_times, "times that went backwards are raised to the previous event's"),
+            (self.tally.rounded_payloads, "large integers are rounded to what their agents signed"),
+            (self.tally.unsigned_receipts, "StateSet's receipts are unsigned"),
+            (self.tally.missing_receipts, "StateSet's receipts are missing"),
+        ];
+        for (events, text) in differences.into_iter().filter(|(events, _)| *events > 0) {
+            report.difference(format!("In stream {}, {text} (events: {events}).", self.stream));
+        }
+        if self.has_conflict { 0 } else { self.recorded }
+    }
+
+    /// Compares the events whose numbers Bowline already has, and reports the first that differs.
+    async fn matches_stored(
+        &self,
+        import: &mut Import<'_>,
+        events: &[OriginalEvent],
+    ) -> Result<bool, ImportError> {
+        let stored = &events[..events.partition_point(|event| event.place.sequence_number <= self.head)];
+        let (Some(first), Some(last)) = (stored.first(), stored.last()) else { return Ok(true) };
+        let leaves = import
+            .line
+            .store
+            .leaves(self.stream, first.place.sequence_number, last.place.sequence_number)
+            .await?;
+        for (original, leaf) in stored.iter().zip(leaves) {
+            let number = original.place.sequence_number;
+            let event = &original.event;
+            if leaf != leaf_hash(self.stream, number, &event.signing_hash, &event.envelope.agent_signature) {
+                let cause = "Bowline has another event with this number, so the two histories have diverged";
+                import.report.problem(TABLE, self.row_name(number), cause);
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn note_differences(&mut self, report: &mut Report, event: &OriginalEvent) {
+        let time = Some(event.place.sequenced_at);
+        self.tally.raised_times += u64::from(time < self.latest_time);
+        self.latest_time = self.latest_time.max(time);
+        self.tally.rounded_payloads += u64::from(!event.receipt.rounded_numbers.is_empty());
+        match &event.receipt.receipt {
+            None => self.tally.missing_receipts += 1,
+            Some(copy) if copy.signature.is_none() && copy.ml_dsa_65_signature.is_none() => {
+                self.tally.unsigned_receipts += 1;
+            }
+            Some(_) => {}
+        }
+        if let Some(cause) = &event.receipt_problem {
+            report.problem(RECEIPTS_TABLE, format!("event_id={}", event.event.envelope.event_id), cause);
+        }
+    }
+
+    /// Appends the events that Bowline lacks, and returns the receipts of all.
+    async fn append(
+        &mut self,
+        import: &Import<'_>,
+        originals: Vec<OriginalEvent>,
+    ) -> Result<Vec<OriginalReceipt>, ImportError> {
+        let mut receipts = Vec::with_capacity(originals.len());
+        let mut events = Vec::with_capacity(originals.len());
+        let mut places = Vec::with_capacity(originals.len());
+        let mut signatures = Vec::new();
+        for original in originals {
+            receipts.push(original.receipt);
+            if original.place.sequence_number <= self.head {
+                continue;
+            }
+            if let Some(signature) = original.ml_dsa {
+                let signing_hash = original.event.signing_hash;
+                signatures.push(SignatureRecord { stream: self.stream, signing_hash, signature });
+            }
+            events.push(original.event);
+            places.push(original.place);
+        }
+        let store = &import.line.store;
+        import.line.verifier.require_formats(&events).await?;
+        // A hybrid event's second signature must be durable before the event.
+        if !signatures.is_empty() {
+            key_bundles::insert_signatures(&store.engine(), signatures).await?;
+        }
+        let appended = events.len() as u64;
+        // The events were verified without regard to their keys' status, so no change of a key invalidates them.
+        let batch = VerifiedBatch { events, keys_epoch: i64::MAX.unsigned_abs() };
+        history::append(&store.engine(), batch, places, Arc::clone(&self.signer)).await?;
+        self.head += appended;
+        Ok(receipts)
+    }
+
+    async fn record(&self, import: &Import<'_>, receipts: &[OriginalReceipt]) -> Result<(), ImportError> {
+        let is_hybrid = |entry: &OriginalReceipt| {
+            entry.receipt.as_ref().is_some_and(|copy| copy.ml_dsa_65_signature.is_some())
+        };
+        let per_record =
+            if receipts.iter().any(is_hybrid) { RECORD_HYBRID_RECEIPTS_MAX } else { receipts.len() };
+        let StreamId { tenant_id, store_id } = self.stream;
+        for receipts in receipts.chunks(per_record) {
+            let payload = json!({
+                "store_id": store_id,
+                "sequence_start": receipts[0].sequence_number,
+                "sequence_end": receipts[receipts.len() - 1].sequence_number,
+                "originals": receipts,
+            });
+            import.record(tenant_id, "import.events", &store_id.to_string(), payload).await?;
+        }
+        Ok(())
+    }
+
+    fn row_name(&self, number: u64) -> String {
+        format!(
+            "tenant_id={} store_id={} sequence_number={number}",
+            self.stream.tenant_id, self.stream.store_id
+        )
+    }
+}
+
+fn mark_name(stream: StreamId) -> String {
+    format!("stream/{stream}")
+}
