@@ -30,6 +30,9 @@ pub struct Config {
     /// Whether clients' new events must use signing version 2, which also signs `command_id` and `base_version`. Replays of stored
     /// events still get their receipts.
     pub require_signed_execution_controls: bool,
+    /// `hybrid` requires ML-DSA-65 signatures and ML-KEM-768 key wrapping in clients' new events, and rejects the registration of
+    /// classical keys. `legacy` also accepts Ed25519 and X25519 alone. Receipts are signed with Ed25519 in both.
+    pub security_profile: SecurityProfile,
     /// Limits of dead letters.
     pub dead_letters: DeadLetterConfig,
 }
@@ -46,9 +49,20 @@ impl Default for Config {
             bulky_share_percent: 5,
             attestation_version: 3,
             require_signed_execution_controls: false,
+            security_profile: SecurityProfile::Legacy,
             dead_letters: DeadLetterConfig::default(),
         }
     }
+}
+
+/// The algorithms that clients must use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SecurityProfile {
+    /// Any supported algorithm.
+    Legacy,
+    /// Only those with a post-quantum part.
+    Hybrid,
 }
 
 /// Whether the node commits streams without a request.

@@ -43,7 +43,7 @@ pub use appender::{AppendError, Appender};
 pub use checkpoints::{CheckpointError, CheckpointKind, CheckpointLog, Checkpoints, ProvenCheckpoint};
 pub use commitment_json::commitment_json;
 pub use commitments::{CommitError, CommitRange, Commitments, ProofAnswer, ProveError};
-pub use config::{AutoCommit, CommitmentPolicy, Config, DeadLetterConfig};
+pub use config::{AutoCommit, CommitmentPolicy, Config, DeadLetterConfig, SecurityProfile};
 pub use corrections::{CORRECTION_REASON_CHARS_MAX, CommitmentCheck, CorrectError, Correction};
 pub use erasure_proofs::{ErasureProof, LaterErasures};
 pub use erasure_records::ErasureRecords;

@@ -1,9 +1,31 @@
-//! Checks an event against its agent's policy.
+//! Checks an event against its agent's policy and the node's security profile.
 //!
 //! Policies apply to events that clients sign, not to those that the node derives. The rules are those of StateSet's sequencer.
 
 use bowline_store::policies::AgentPolicy;
-use bowline_ves::{Envelope, Rejection};
+use bowline_types::json_value;
+use bowline_ves::{Envelope, Payload, Rejection};
+
+use crate::config::SecurityProfile;
+
+/// The event's signatures and hashes must already be verified.
+pub(crate) fn check_profile(profile: SecurityProfile, envelope: &Envelope) -> Result<(), Rejection> {
+    if profile == SecurityProfile::Legacy {
+        return Ok(());
+    }
+    if !envelope.is_hybrid() {
+        let problem = "the hybrid security profile requires an Ed25519 and ML-DSA-65 signature (scheme 3)";
+        return Err(Rejection::policy_violation(problem.to_owned()));
+    }
+    // The cipher hash binds the version, and only versions 2 and 3 wrap the key with ML-KEM.
+    if let Payload::Encrypted(text) = &envelope.payload
+        && !json_value(text).is_ok_and(|payload| matches!(payload["enc_version"].as_u64(), Some(2 | 3)))
+    {
+        let problem = "the hybrid security profile requires ML-KEM-768 key wrapping (enc_version 2 or 3)";
+        return Err(Rejection::policy_violation(problem.to_owned()));
+    }
+    Ok(())
+}
 
 pub(crate) fn check(policy: &AgentPolicy, envelope: &Envelope) -> Result<(), Rejection> {
     let Envelope { event_type, entity_type, base_version, payload, .. } = envelope;

@@ -23,7 +23,7 @@ use metrics::counter;
 use rayon::prelude::*;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::config::Config;
+use crate::config::{Config, SecurityProfile};
 use crate::keys::{KeyName, KeyRing, RingKey};
 use crate::metrics::{EVENTS_VERIFIED, count_rejection};
 use crate::policy;
@@ -82,6 +82,7 @@ pub struct Verifier {
     clock: Arc<dyn Clock>,
     grace: Duration,
     requires_version_2: bool,
+    security_profile: SecurityProfile,
     turns: FairSemaphore<TenantId>,
     recent: Arc<Mutex<RecentTenants>>,
 }
@@ -93,6 +94,7 @@ struct Keys {
     grace: Duration,
     origin: Origin,
     requires_version_2: bool,
+    security_profile: SecurityProfile,
 }
 
 impl Keys {
@@ -111,7 +113,10 @@ impl Keys {
             Origin::Client(_) if self.requires_version_2 && !envelope.signs_controls() => {
                 Err(Rejection::UnsupportedVersion { found: 1 })
             }
-            Origin::Client(_) => key.policy.as_ref().map_or(Ok(()), |rules| policy::check(rules, envelope)),
+            Origin::Client(_) => {
+                policy::check_profile(self.security_profile, envelope)?;
+                key.policy.as_ref().map_or(Ok(()), |rules| policy::check(rules, envelope))
+            }
         }
     }
 }
@@ -121,7 +126,13 @@ impl Verifier {
         let grace = Duration::from_secs(config.agent_key_grace_secs);
         let requires_version_2 = config.require_signed_execution_controls;
         let turns = FairSemaphore::new(TURNS_PER_CORE * rayon::current_num_threads());
-        Self { keys, clock, grace, requires_version_2, turns, recent: Arc::default() }
+        let security_profile = config.security_profile;
+        Self { keys, clock, grace, requires_version_2, security_profile, turns, recent: Arc::default() }
+    }
+
+    /// The algorithms that clients must use.
+    pub fn security_profile(&self) -> SecurityProfile {
+        self.security_profile
     }
 
     /// The time after a key's last moment in which events that were made before it may arrive.
@@ -201,7 +212,10 @@ impl Verifier {
     }
 
     /// Fails if another node could not verify one of the events.
-    pub(crate) async fn require_formats(&self, events: &[VerifiedEvent]) -> Result<(), StoreError> {
+    ///
+    /// # Errors
+    /// Such a node is running, or the store failed.
+    pub async fn require_formats(&self, events: &[VerifiedEvent]) -> Result<(), StoreError> {
         let is_extended = |envelope: &Envelope| {
             envelope.signs_controls()
                 || matches!(&envelope.payload, Payload::Encrypted(text) if EncryptedPayload::parse(text).is_err())
@@ -306,6 +320,7 @@ impl Verifier {
             grace: self.grace,
             origin: origin.clone(),
             requires_version_2: self.requires_version_2,
+            security_profile: self.security_profile,
         })
     }
 }

@@ -259,6 +259,8 @@ pub(super) async fn rotate_key(
     JsonBody(request): JsonBody<RotateRequest>,
 ) -> Result<Json<RotatedKeys>, ApiError> {
     principal.require_whole_tenant(Permission::Admin, request.tenant_id)?;
+    // A rotation registers an Ed25519 key.
+    super::key_registration::admit_classical_key(&api)?;
     let agent_id = request.agent_id;
     let rotation = rotation(&api, request).map_err(ApiError::for_agents)?;
     let outcome = api.line.store.rotate_agent_key(rotation).await;

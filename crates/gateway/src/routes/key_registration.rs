@@ -5,6 +5,7 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, JsonBody, Principal};
+use bowline_line::SecurityProfile;
 use bowline_store::key_bundles::{self, ENCRYPTION_KEYS_MAX};
 use bowline_store::{
     AGENT_RECORDS_MAX, AgentKeyName, AgentKeyRecord, AgentKeyStatus, Permission, RegisterKey,
@@ -103,6 +104,9 @@ pub(super) async fn register_key(
     principal.require_whole_tenant(Permission::Admin, tenant_id)?;
     let default = if key_type == Some(2) { X25519 } else { ED25519 };
     let key_algorithm = request.key_algorithm.filter(|algorithm| *algorithm != 0).unwrap_or(default);
+    if matches!(key_algorithm, ED25519 | X25519) {
+        admit_classical_key(&api)?;
+    }
     let (registered, action) = match key_type {
         None | Some(0 | 1) => {
             (request.register_signing_key(&api, key_algorithm).await, "agent_key.registered")
@@ -123,6 +127,18 @@ pub(super) async fn register_key(
     };
     counter!(AGENT_KEYS).increment(1);
     Ok(Json(RegisteredKey { success: true, tenant_id, agent_id, key_id, key_algorithm, message }))
+}
+
+/// Fails if the security profile requires post-quantum keys.
+pub(super) fn admit_classical_key(api: &Api) -> Result<(), ApiError> {
+    match api.line.verifier.security_profile() {
+        SecurityProfile::Legacy => Ok(()),
+        SecurityProfile::Hybrid => {
+            let problem = "the hybrid security profile requires a post-quantum key: register a signing key with algorithm 5, or an \
+                           encryption key with 4 or 6";
+            Err(ApiError::field("keyAlgorithm", problem).for_agents())
+        }
+    }
 }
 
 impl RegisterRequest {
