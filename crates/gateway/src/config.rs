@@ -5,7 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
 
 use bowline_http::{
-    AccessConfig, AuthConfig, AuthMode, CrossOrigins, Networks, Queryless, RateLimitConfig, TlsConfig,
+    AccessConfig, AddressLimit, AuthConfig, AuthMode, CrossOrigins, Networks, Queryless, RateLimitConfig,
+    TlsConfig,
 };
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -44,6 +45,8 @@ pub struct Config {
     pub stateset_responses: bool,
     /// Rate limits of tenants and API keys.
     pub rate_limits: RateLimitConfig,
+    /// The rate limit of client addresses at `approvals.address`.
+    pub approvals_rate_limit: AddressLimit,
     /// Whether to log each request with its ID, route, status and duration.
     pub log_requests: bool,
     /// Seconds between heartbeats on an idle event stream.
@@ -68,6 +71,7 @@ impl Default for Config {
             require_proof_of_possession: false,
             stateset_responses: false,
             rate_limits: RateLimitConfig::default(),
+            approvals_rate_limit: AddressLimit::default(),
             log_requests: false,
             heartbeat_secs: 15,
             header_secs_max: 10,
@@ -109,6 +113,7 @@ impl Config {
         AccessConfig {
             auth: self.auth.clone(),
             rate_limits: self.rate_limits,
+            address_limit: AddressLimit::default(),
             administrators: self.admin_ip_allowlist.clone(),
             proxies: self.trusted_proxies(),
             cross_origins: self.cors_origins.clone(),

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use axum::extract::{FromRequestParts, MatchedPath};
+use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
 use bowline_runtime::{Clock, FairSemaphore};
@@ -15,6 +15,7 @@ use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
 
+use crate::address_limit::{AddressLimit, AddressLimiter};
 use crate::auth::{Authenticator, BegunSession, KeyRegistry, Networks, Origins, Principal, SingleSignOn};
 use crate::bodiless::refuse_body;
 use crate::bulk::BulkTurns;
@@ -38,6 +39,8 @@ pub struct AccessConfig {
     pub auth: AuthConfig,
     /// The rate limits of tenants and API keys.
     pub rate_limits: RateLimitConfig,
+    /// The rate limit of client addresses.
+    pub address_limit: AddressLimit,
     /// The addresses and networks from which administrators' credentials are taken; any address if empty.
     pub administrators: Networks,
     /// The proxies whose `X-Forwarded-For` is trusted.
@@ -62,6 +65,7 @@ struct Inner {
     authenticator: Authenticator,
     origins: Origins,
     limiter: Limiter,
+    address_limiter: AddressLimiter,
     limits: Limits,
     cross_origins: CrossOrigins,
     vital_paths: Vec<String>,
@@ -105,6 +109,7 @@ impl Access {
             authenticator,
             origins,
             limiter,
+            address_limiter: AddressLimiter::new(config.address_limit),
             under_way: Shares::new(limits.bytes_under_way_max.max(2 * limits.body_bytes_max) as u64),
             limits,
             cross_origins: config.cross_origins.clone(),
@@ -223,6 +228,15 @@ impl Access {
     /// Whether a request is answered without a free connection: one for health, or of an operator. Reads no store.
     pub(crate) fn is_vital(&self, path: &str, headers: &HeaderMap) -> bool {
         self.0.vital_paths.iter().any(|vital| vital == path) || self.0.authenticator.knows_operator(headers)
+    }
+
+    /// Charges a request to its client's address, if this listener limits addresses.
+    pub(crate) fn admit_address(&self, request: &Request) -> Result<(), ApiError> {
+        if !self.0.address_limiter.applies_to(request.uri().path()) {
+            return Ok(());
+        }
+        let client = self.0.origins.client_of(request.extensions(), request.headers());
+        self.0.address_limiter.admit(client, std::time::Instant::now())
     }
 
     /// The origins whose pages may read answers.

@@ -61,7 +61,11 @@ async fn frame(
     let slot = slot_to_wait_for(&access, &request);
     let caller = request.headers().get("traceparent").and_then(|header| header.to_str().ok());
     let span = OpenSpan::begin(SpanKind::Server, caller.and_then(TraceContext::parse));
+    let admitted = access.admit_address(&request);
     let served = async {
+        if let Err(rejection) = admitted {
+            return Ok(rejection.into_response());
+        }
         if let Some(slot) = slot {
             slot.taken().await;
         }

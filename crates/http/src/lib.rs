@@ -7,6 +7,7 @@
 //! store.
 
 mod access;
+mod address_limit;
 mod answer_room;
 mod audit_log;
 mod auth;
@@ -45,10 +46,11 @@ mod waiting;
 mod write_check;
 
 pub use access::{Access, AccessConfig, ClientAddress};
+pub use address_limit::AddressLimit;
 pub use answer_room::AnswerRoom;
 pub use audit_log::Action;
 pub use auth::{
-    ApiKeySecret, BegunSession, KeyRegistry, Networks, OpenIdAccount, OpenIdClient, OpenIdError,
+    ApiKeySecret, BegunSession, ImportedKey, KeyRegistry, Networks, OpenIdAccount, OpenIdClient, OpenIdError,
     OpenIdRegistration, PageCookie, Principal, SingleSignOn, SsoConfig, SsoGrant, TokenClaims, sign_token,
     untrusted_proxy,
 };
