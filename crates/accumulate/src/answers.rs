@@ -67,6 +67,19 @@ pub struct Account {
     /// Tokens in their smallest unit, of a token account.
     #[serde(default, deserialize_with = "optional_amount")]
     pub balance: Option<u128>,
+    /// Its own authorities. An account without any inherits those of its nearest ancestor that has some.
+    #[serde(default)]
+    pub authorities: Vec<Authority>,
+}
+
+/// An entry of an account's authorities.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Authority {
+    /// The key book.
+    pub url: AccountUrl,
+    /// Whether anyone may sign for it.
+    #[serde(default)]
+    pub disabled: bool,
 }
 
 fn optional_amount<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u128>, D::Error> {

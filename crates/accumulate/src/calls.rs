@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::answers::{
-    Account, Fate, KeyPage, NetworkStatus, Submission, TransactionRange, fate_of, listed, read, scope,
-    scope_of,
+    Account, Authority, Fate, KeyPage, NetworkStatus, Submission, TransactionRange, fate_of, listed, read,
+    scope, scope_of,
 };
 use crate::client::{Answers, Call, Client};
 use crate::error::{ClientError, Refusal};
@@ -44,6 +44,25 @@ impl Client {
             Err(ClientError::Refused(refusal)) if refusal.status == Status::NOT_FOUND => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// The authorities that an account inherits; empty if it has its own.
+    ///
+    /// # Errors
+    /// No endpoint answers, the account does not exist, or neither it nor an ancestor has an authority.
+    pub async fn inherited_authorities(&self, account: &AccountUrl) -> Result<Vec<Authority>, ClientError> {
+        let mut next = Some(account.clone());
+        while let Some(url) = next {
+            let missing =
+                || Refusal { status: Status::NOT_FOUND, message: format!("account {url} not found") };
+            let authorities = self.account(&url).await?.ok_or_else(missing)?.authorities;
+            if !authorities.is_empty() {
+                return Ok(if url == *account { Vec::new() } else { authorities });
+            }
+            next = url.parent();
+        }
+        let message = format!("the network reports no authority for {account}");
+        Err(Refusal { status: Status::BAD_REQUEST, message }.into())
     }
 
     /// A key page with its credits and keys.

@@ -23,7 +23,7 @@ mod transaction;
 mod url;
 mod wire;
 
-pub use answers::{Account, Fate, KeyPage, ListedTransaction, NetworkStatus, TransactionRange};
+pub use answers::{Account, Authority, Fate, KeyPage, ListedTransaction, NetworkStatus, TransactionRange};
 pub use client::{Client, ENDPOINTS_MAX, EndpointState, TimeLimits, check_address};
 pub use credits::{ACME_UNITS, CREDIT_UNITS, PURCHASE_UNITS_MIN, acme_for_units, fee_units, units_for_acme};
 pub use error::{ClientError, Refusal};

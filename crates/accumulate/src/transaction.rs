@@ -47,7 +47,7 @@ pub enum Body {
         /// The recipients, at least one.
         to: Vec<Recipient>,
     },
-    /// Creates a data account under the principal, with the authorities of the principal.
+    /// Creates a data account under the principal, which inherits the authorities of the principal.
     CreateDataAccount {
         /// The new account.
         url: AccountUrl,
@@ -100,7 +100,7 @@ pub enum DataEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
 pub enum AuthOperation {
-    /// A further authority, which must sign from now on.
+    /// An authority that must sign this transaction and all later ones. An account that gets its first one stops inheriting.
     AddAuthority {
         /// Its key book.
         authority: AccountUrl,

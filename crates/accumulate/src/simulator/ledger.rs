@@ -20,6 +20,9 @@ const TRANSACTIONS_MAX: usize = 1_000_000;
 /// The network's default limit on the parts of a data entry.
 const ENTRY_PARTS_MAX: usize = 100;
 
+/// The network's default limit on the authorities of an account.
+const AUTHORITIES_MAX: usize = 20;
+
 /// The fee of a signature that does not initiate its transaction, in units.
 const COSIGNATURE_FEE: u64 = 1;
 
@@ -43,8 +46,8 @@ pub(super) struct Ledger {
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) kind: Kind,
-    /// Key books; those of the identity if there are none.
-    authorities: Vec<AccountUrl>,
+    /// Key books. If there are none, those of the nearest ancestor that has some apply.
+    pub(super) authorities: Vec<AccountUrl>,
     /// Transactions that changed the account, in their order.
     pub(super) history: Vec<Hash>,
 }
@@ -115,7 +118,7 @@ impl Ledger {
         let balance = u128::from(acme) * ACME_UNITS;
         for (url, kind, authorities) in [
             (url.clone(), Kind::Identity, vec![book.clone()]),
-            (book, Kind::KeyBook, Vec::new()),
+            (book.clone(), Kind::KeyBook, vec![book]),
             (page, Kind::KeyPage(Page { version: 1, credits, keys, signatures: Vec::new() }), Vec::new()),
             (tokens, Kind::TokenAccount { balance }, Vec::new()),
         ] {
@@ -235,11 +238,10 @@ impl Ledger {
     /// Executes a transaction if all authorities have signed, including those that it adds.
     fn deliver(&mut self, record: &Executed) -> Result<Status, Refusal> {
         let principal = &record.transaction.header.principal;
-        let Some(account) = self.accounts.get(principal) else {
+        if !self.accounts.contains_key(principal) {
             return refuse(Status::NOT_FOUND, format!("account {principal} not found"));
-        };
-        let identity = self.accounts.get(&principal.identity()).filter(|_| account.authorities.is_empty());
-        let mut required: Vec<&AccountUrl> = identity.unwrap_or(account).authorities.iter().collect();
+        }
+        let mut required: Vec<&AccountUrl> = self.effective_authorities(principal).iter().collect();
         if let Body::UpdateAccountAuth { operations } = &record.transaction.body {
             required.extend(operations.iter().map(|AuthOperation::AddAuthority { authority }| authority));
         }
@@ -301,20 +303,41 @@ impl Ledger {
                 }
                 Ok(())
             }
-            Body::UpdateAccountAuth { operations } => {
-                let identity = principal.identity();
-                let inherited = self.accounts.get(&identity).map(|identity| identity.authorities.clone());
-                if let Some(account) = self.accounts.get_mut(principal) {
-                    if account.authorities.is_empty() {
-                        account.authorities = inherited.unwrap_or_default();
-                    }
-                    for AuthOperation::AddAuthority { authority } in operations {
-                        account.authorities.push(authority.clone());
-                    }
-                }
-                Ok(())
-            }
+            Body::UpdateAccountAuth { operations } => self.add_authorities(principal, operations),
         }
+    }
+
+    fn effective_authorities(&self, account: &AccountUrl) -> &[AccountUrl] {
+        let lineage = std::iter::successors(Some(account.clone()), AccountUrl::parent);
+        let mut sets = lineage.filter_map(|url| Some(self.accounts.get(&url)?.authorities.as_slice()));
+        sets.find(|authorities| !authorities.is_empty()).unwrap_or_default()
+    }
+
+    /// Adds to the account's own set only, as the network does: the inherited authorities are not copied into it.
+    fn add_authorities(
+        &mut self,
+        principal: &AccountUrl,
+        operations: &[AuthOperation],
+    ) -> Result<(), Refusal> {
+        let account =
+            self.accounts.get(principal).filter(|account| !matches!(account.kind, Kind::KeyPage(_)));
+        let Some(mut authorities) = account.map(|account| account.authorities.clone()) else {
+            return refuse(Status::UNKNOWN_ERROR, format!("{principal} cannot have authorities of its own"));
+        };
+        // Each new authority has signed, so it is an existing key book.
+        for AuthOperation::AddAuthority { authority } in operations {
+            if authorities.contains(authority) {
+                return refuse(Status::UNKNOWN_ERROR, format!("{authority} is already an authority"));
+            }
+            authorities.push(authority.clone());
+        }
+        if authorities.len() > AUTHORITIES_MAX {
+            return refuse(Status::BAD_REQUEST, format!("{principal} would have too many authorities"));
+        }
+        if let Some(account) = self.accounts.get_mut(principal) {
+            account.authorities = authorities;
+        }
+        Ok(())
     }
 
     /// The tokens of a token account.

@@ -14,7 +14,8 @@ use crate::url::AccountUrl;
 impl Ledger {
     /// The record of an account.
     pub(super) fn account_record(&self, url: &AccountUrl) -> Option<Value> {
-        let account = match &self.accounts.get(url)?.kind {
+        let stored = self.accounts.get(url)?;
+        let mut account = match &stored.kind {
             Kind::Identity => json!({"type": "identity", "url": url}),
             Kind::KeyBook => json!({"type": "keyBook", "url": url, "pageCount": 1}),
             Kind::DataAccount => json!({"type": "dataAccount", "url": url}),
@@ -30,6 +31,10 @@ impl Ledger {
                 })
             }
         };
+        // The network lists only an account's own authorities, and omits an empty list.
+        if !stored.authorities.is_empty() {
+            account["authorities"] = stored.authorities.iter().map(|book| json!({"url": book})).collect();
+        }
         Some(json!({"recordType": "account", "account": account}))
     }
 

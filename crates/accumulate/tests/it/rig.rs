@@ -38,7 +38,9 @@ impl Rig {
     pub(crate) async fn start(acme: u64, credits: u64) -> Self {
         let key = SecretKey::from_seed([7; 32]);
         let identity = Identity { url: url(""), public_key: key.public(), acme, credits };
-        let options = Options { block_ms: 0, identities: vec![identity], ..Options::default() };
+        let other =
+            Identity { url: "acc://bob.acme".parse().unwrap(), public_key: key.public(), acme, credits };
+        let options = Options { block_ms: 0, identities: vec![identity, other], ..Options::default() };
         let simulator = Simulator::start(options).await.unwrap();
         let client = client(&[simulator.endpoint()]);
         Self { simulator, client, signer: Signer::new(url("/book/1"), key) }

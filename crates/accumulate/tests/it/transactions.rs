@@ -4,7 +4,11 @@
 
 use std::time::Duration;
 
-use bowline_accumulate::{AuthOperation, Body, ClientError, Draft, Fate, Recipient, Status, acme_for_units};
+use bowline_accumulate::{
+    AuthOperation, Authority, Body, ClientError, Draft, Fate, Recipient, Signature, Signer, Status,
+    acme_for_units,
+};
+use bowline_ves::SecretKey;
 
 use crate::rig::{Rig, url};
 
@@ -103,6 +107,28 @@ async fn only_an_authority_changes_an_account() {
         status_of(rig.client.submit(&draft.envelope(&other_version)).await),
         Status::BAD_SIGNER_VERSION
     );
+}
+
+#[tokio::test]
+async fn a_first_authority_ends_inheritance() {
+    let rig = Rig::start(1, 100).await;
+    rig.create_data_account().await;
+    let inherited = rig.client.inherited_authorities(&url("/data")).await.unwrap();
+    assert_eq!(inherited, [Authority { url: url("/book"), disabled: false }]);
+
+    let operations = vec![AuthOperation::AddAuthority { authority: "acc://bob.acme/book".parse().unwrap() }];
+    let mut update = rig.sign("/data", Body::UpdateAccountAuth { operations }, 2);
+    let bob = Signer::new("acc://bob.acme/book/1".parse().unwrap(), SecretKey::from_seed([7; 32]));
+    update.envelope.signatures.push(Signature::Ed25519(bob.cosign(update.signature.transaction_hash, 1, 1)));
+    rig.client.submit(&update.envelope).await.unwrap();
+    assert_eq!(rig.client.fate(&update.signature).await, Ok(Fate::Delivered));
+
+    assert_eq!(rig.client.inherited_authorities(&url("/data")).await, Ok(Vec::new()));
+    let authorities = rig.client.account(&url("/data")).await.unwrap().unwrap().authorities;
+    assert_eq!(authorities, [Authority { url: "acc://bob.acme/book".parse().unwrap(), disabled: false }]);
+    let write = rig.write("locked out", 3);
+    rig.client.submit(&write.envelope).await.unwrap();
+    assert_eq!(rig.client.fate(&write.signature).await, Ok(Fate::Pending));
 }
 
 #[tokio::test]

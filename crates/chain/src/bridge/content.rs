@@ -232,7 +232,7 @@ pub(super) fn transaction_in(memo: &str) -> Option<&str> {
 /// A hash of what a draft does, without its memo.
 pub(super) fn digest(draft: &Draft) -> Hash {
     let header = Header { principal: draft.principal.clone(), initiator: Hash::ZERO, memo: String::new() };
-    Transaction { header, body: draft.body.clone() }.hash()
+    Transaction { header, body: super::grants::as_requested(&draft.body) }.hash()
 }
 
 /// Sets `copies` in the operations of one transaction.

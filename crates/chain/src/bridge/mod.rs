@@ -9,6 +9,7 @@ mod budget;
 mod config;
 mod content;
 mod effects;
+mod grants;
 mod history;
 pub(crate) mod metrics;
 mod outbox;

@@ -28,7 +28,7 @@ use super::stats::Counts;
 use super::store::{Finished, StoreError};
 use super::takeover::ReconcileError;
 use super::term::Term;
-use super::{metrics, source::BlockSource};
+use super::{grants, metrics, source::BlockSource};
 use crate::model::ChainId;
 
 /// Poll interval for a submitted transaction, unless a new block is announced sooner.
@@ -168,6 +168,11 @@ impl Submitter {
         }
         if matches!(id.item, Item::Operation { .. }) && self.counts.hold().is_some() {
             return Ok(Attempt::Held);
+        }
+        if row.signature.is_none()
+            && let Err(error) = grants::keep_owner(&self.client, &mut row.draft).await
+        {
+            return Ok(error.into());
         }
         match self.submit(id, row).await? {
             None => Ok(self.confirm(row).await),
@@ -343,7 +348,8 @@ impl Submitter {
     /// Handles a refusal of the row's content, as opposed to an outage or an outdated signature.
     async fn refused(&self, id: RowId, mut row: Row, refusal: Refusal) -> Result<(), StoreError> {
         row.refusals = row.refusals.saturating_add(1);
-        let is_final = !refusal.status.may_pass() || row.refusals >= self.config.attempts_max;
+        let may_pass = refusal.status.may_pass() || grants::adds_inherited(&row.draft.body);
+        let is_final = !may_pass || row.refusals >= self.config.attempts_max;
         let problem = refusal.to_string();
         match id.item {
             Item::Operation { .. } if is_final => self.bury(id, row, problem).await,

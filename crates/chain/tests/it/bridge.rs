@@ -359,7 +359,10 @@ async fn tokens_are_sent_and_an_authority_is_added() {
     rig.cosign("accumen.acme/data").await;
     let stats = running.until_done(&rig).await;
     assert_eq!((stats.impossible, stats.failed, rig.simulator.balance(&theirs)), (0, 0, Some(before + 7)));
-    let operations = vec![AuthOperation::AddAuthority { authority: url("bob.acme/book") }];
+    let books = [url("accumen.acme/book"), url("bob.acme/book")];
+    let account = rig.client.account(&url("accumen.acme/data")).await.unwrap().unwrap();
+    assert!(account.authorities.iter().map(|authority| &authority.url).eq(&books), "{account:?}");
+    let operations = books.map(|authority| AuthOperation::AddAuthority { authority }).into();
     let last = rig.simulator.history(&url("accumen.acme/data")).pop().unwrap();
     assert_eq!(last.body, Body::UpdateAccountAuth { operations });
 }

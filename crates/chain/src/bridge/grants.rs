@@ -1,0 +1,62 @@
+//! Grants of authority that keep the account's owner.
+//!
+//! An Accumulate account without authorities of its own inherits its ancestors', and stops doing so when it gets its first one. A
+//! grant for such an account therefore also adds the inherited authorities. The granted authority is always the last operation,
+//! and it alone identifies the grant.
+
+use bowline_accumulate::{AuthOperation, Body, Client, ClientError, Draft, Refusal, Status};
+
+/// Completes a grant for the account's current authorities. It must precede each signature, because they may have changed.
+pub(super) async fn keep_owner(client: &Client, draft: &mut Draft) -> Result<(), ClientError> {
+    let Body::UpdateAccountAuth { operations } = &mut draft.body else { return Ok(()) };
+    let Some(granted) = operations.last().cloned() else { return Ok(()) };
+    let inherited = client.inherited_authorities(&draft.principal).await?;
+    if let Some(disabled) = inherited.iter().find(|authority| authority.disabled) {
+        // Adding it would enable it, and leaving it out could lock its owner out.
+        let message = format!(
+            "{} inherits the disabled authority {}: give the account authorities of its own, then retry",
+            draft.principal, disabled.url
+        );
+        return Err(Refusal { status: Status::BAD_REQUEST, message }.into());
+    }
+    let kept =
+        inherited.into_iter().map(|authority| AuthOperation::AddAuthority { authority: authority.url });
+    *operations = kept.filter(|operation| *operation != granted).collect();
+    operations.push(granted);
+    Ok(())
+}
+
+/// The body as the contract requested it, without what [`keep_owner`] added.
+pub(super) fn as_requested(body: &Body) -> Body {
+    match body {
+        Body::UpdateAccountAuth { operations } => {
+            Body::UpdateAccountAuth { operations: operations.last().cloned().into_iter().collect() }
+        }
+        other => other.clone(),
+    }
+}
+
+/// Whether the body adds inherited authorities. It fails if another grant adds them first, and then succeeds without them.
+pub(super) fn adds_inherited(body: &Body) -> bool {
+    matches!(body, Body::UpdateAccountAuth { operations } if operations.len() > 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bridge::content::digest;
+
+    fn grant(books: &[&str]) -> Draft {
+        let operations =
+            books.iter().map(|book| AuthOperation::AddAuthority { authority: book.parse().unwrap() });
+        let body = Body::UpdateAccountAuth { operations: operations.collect() };
+        Draft { principal: "acc://ann.acme/data".parse().unwrap(), memo: String::new(), body }
+    }
+
+    #[test]
+    fn reconciliation_recognizes_a_completed_grant() {
+        let sent = digest(&grant(&["acc://ann.acme/book", "acc://bob.acme/book"]));
+        assert_eq!(sent, digest(&grant(&["acc://bob.acme/book"])));
+        assert_ne!(sent, digest(&grant(&["acc://ann.acme/book"])));
+    }
+}
