@@ -22,6 +22,7 @@ mod feed;
 #[cfg(test)]
 mod generated_values;
 mod handle;
+pub mod history;
 mod index;
 mod legacy;
 mod limits;

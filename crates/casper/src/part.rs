@@ -20,6 +20,7 @@ use bowline_ves::SecretKey;
 use crate::backfilled::Notes;
 use crate::checks::CHECKS;
 use crate::handle::Handle;
+use crate::history::KEY_FILE;
 use crate::index::Index;
 use crate::listeners::Listeners;
 use crate::network::Network;
@@ -31,9 +32,6 @@ use crate::silence::Silence;
 use crate::{Config, audit, feed, metrics, tables};
 
 const NAME: &str = "casper";
-
-/// The file of the key that signs the network's events.
-const KEY_FILE: &str = "casper.key";
 
 /// The role of a process that follows a Casper network.
 const ROLE: Role = Role { word: "sidecar", application_name: "casper-sidecar" };

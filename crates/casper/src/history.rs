@@ -1,0 +1,97 @@
+//! Events that the original sidecar has stored, as events of the line.
+//!
+//! The original keeps an event's JSON without the variant's name, and renames two members. This file restores what the node sent,
+//! so an imported event has the ID and the payload that it would have had if Bowline had followed the node. It does no I/O.
+
+use bowline_types::{SourceName, source_agent, source_stream};
+use bowline_ves::Draft;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::event::NodeEvent;
+
+/// The file in the data folder with the key that signs a network's events.
+pub const KEY_FILE: &str = "casper.key";
+
+/// An event as the original sidecar stores it.
+#[derive(Debug, Clone, Copy)]
+pub struct StoredByOriginal<'a> {
+    /// The event's type, which is also the name of its table.
+    pub event_type: &'a str,
+    /// The column `raw`.
+    pub raw: &'a str,
+    /// The node's API version.
+    pub api_version: &'a str,
+    /// The network's name.
+    pub network: &'a str,
+}
+
+/// Why a stored event cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The network's name cannot name a stream.
+    #[error("the network's name is not made of lower-case letters, digits, `-`, `_` and `.`")]
+    Network,
+    /// The JSON is invalid, or lacks a member.
+    #[error("column `raw` is not valid: {0}")]
+    Json(#[from] serde_json::Error),
+    /// The JSON is not an event of its type.
+    #[error("column `raw` is not an event of this type")]
+    Unreadable,
+}
+
+#[derive(Deserialize)]
+struct Accepted<'a> {
+    #[serde(borrow)]
+    transaction: &'a RawValue,
+}
+
+#[derive(Deserialize)]
+struct Step<'a> {
+    era_id: u64,
+    #[serde(borrow)]
+    execution_effect: &'a RawValue,
+}
+
+/// The source whose stream has a network's events.
+///
+/// # Errors
+/// The name is invalid.
+pub fn source(network: &str) -> Result<SourceName, HistoryError> {
+    format!("casper/{network}").parse().map_err(|_| HistoryError::Network)
+}
+
+impl StoredByOriginal<'_> {
+    /// The event, to be signed with that key of the network's agent.
+    ///
+    /// # Errors
+    /// The row is damaged.
+    pub fn draft(&self, key_id: u32) -> Result<Draft, HistoryError> {
+        let source = source(self.network)?;
+        let event = NodeEvent {
+            api_version: self.api_version.to_owned(),
+            raw: self.as_sent()?,
+            origin: String::new(),
+        };
+        let reading = event.read();
+        if reading.event_type != self.event_type {
+            return Err(HistoryError::Unreadable);
+        }
+        Ok(event.draft(reading, self.network, source_stream(&source), source_agent(&source), key_id))
+    }
+
+    fn as_sent(&self) -> Result<String, serde_json::Error> {
+        let value = match self.event_type {
+            "TransactionAccepted" => {
+                serde_json::from_str::<Accepted<'_>>(self.raw)?.transaction.get().to_owned()
+            }
+            "Step" => {
+                let Step { era_id, execution_effect } = serde_json::from_str(self.raw)?;
+                format!(r#"{{"era_id":{era_id},"execution_effects":{execution_effect}}}"#)
+            }
+            _ => serde_json::from_str::<&RawValue>(self.raw)?.get().to_owned(),
+        };
+        // In valid JSON a line break is only white space, but it would end an event in the event stream.
+        Ok(format!(r#"{{"{}":{}}}"#, self.event_type, value.replace(['\r', '\n'], "")))
+    }
+}
