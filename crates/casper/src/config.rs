@@ -30,6 +30,14 @@ pub struct Config {
     pub rpc_calls_per_sec: u32,
     /// CORS origins allowed to use JSON-RPC, or `*` for all. REST and the event stream allow every origin.
     pub rpc_cors_origins: CrossOrigins,
+    /// Maximum size of a JSON-RPC request in bytes.
+    pub rpc_body_bytes_max: usize,
+    /// Replaces `rpc_calls_per_sec` for speculative execution.
+    pub speculative_calls_per_sec: Option<u32>,
+    /// Replaces `rpc_cors_origins` for speculative execution.
+    pub speculative_cors_origins: Option<CrossOrigins>,
+    /// Replaces `rpc_body_bytes_max` for speculative execution.
+    pub speculative_body_bytes_max: Option<usize>,
     /// Maximum REST or event stream requests per second per path and client address; further requests receive 429. 0 disables the
     /// limit. The event stream uses `subscribers_max` instead if that is higher.
     pub requests_per_sec: u32,
@@ -105,6 +113,10 @@ impl Default for Config {
             speculative_address: None,
             rpc_calls_per_sec: 100,
             rpc_cors_origins: CrossOrigins::default(),
+            rpc_body_bytes_max: 2_621_440,
+            speculative_calls_per_sec: None,
+            speculative_cors_origins: None,
+            speculative_body_bytes_max: None,
             requests_per_sec: 1_000,
             subscribers_max: 1_000,
             event_mib_max: 64,
@@ -121,7 +133,7 @@ impl Default for Config {
 impl Config {
     /// The network as a source of the line.
     pub(crate) fn source(&self) -> Option<SourceName> {
-        format!("casper/{}", self.network.as_ref()?).parse().ok()
+        crate::history::source(self.network.as_ref()?).ok()
     }
 
     /// Whether JSON-RPC is served, but neither REST nor the event stream. `casper-sidecar` then needs no store.

@@ -12,10 +12,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use bowline_http::CrossOrigins;
+use bowline_part::OriginalSetting;
+use casper_types::TimeDiff;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use self::keys::unknown_keys;
 use crate::config::{Config, NodeConfig};
 
 /// The keys of such a file.
@@ -25,10 +26,16 @@ pub struct Original {
     pub config: Config,
     /// The folder of the stored events.
     pub storage_folder: Option<PathBuf>,
+    /// The same in a file of version 1, which earlier releases did not read.
+    pub storage_path: Option<PathBuf>,
+    /// The name of the original's SQLite file in that folder.
+    pub sqlite_file: Option<PathBuf>,
     /// The database, if it is PostgreSQL.
     pub postgres: Option<Postgres>,
     /// Settings of the file that have no effect here, or a different one.
     pub remarks: Vec<String>,
+    /// Protections that the file asks for and cannot get.
+    pub rejected: Vec<String>,
 }
 
 /// The parts of a database's address, each of which a variable `SIDECAR_POSTGRES_…` may set.
@@ -36,8 +43,9 @@ pub struct Original {
 #[serde(default)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct Postgres {
-    #[serde(deserialize_with = "switch")]
-    enabled: bool,
+    /// Absent in version 1. Earlier releases then used SQLite.
+    #[serde(deserialize_with = "number")]
+    pub enabled: Option<bool>,
     pub host: Option<String>,
     #[serde(deserialize_with = "number")]
     pub port: Option<u16>,
@@ -79,8 +87,15 @@ struct Listener {
     /// Of the servers of JSON-RPC.
     #[serde(deserialize_with = "number")]
     qps_limit: Option<u32>,
+    /// The same in later versions, per period.
+    #[serde(deserialize_with = "number")]
+    default_limit_requests: Option<u32>,
+    #[serde(deserialize_with = "number")]
+    default_limit_period: Option<TimeDiff>,
     /// Whose pages may use JSON-RPC: `*`, an origin, or none.
     cors_origin: CrossOrigins,
+    #[serde(deserialize_with = "number")]
+    max_body_bytes: Option<usize>,
     /// Of the other servers.
     #[serde(deserialize_with = "number")]
     max_requests_per_second: Option<u32>,
@@ -93,13 +108,25 @@ impl Default for Listener {
             ip_address: Ipv4Addr::UNSPECIFIED.into(),
             port: None,
             qps_limit: None,
+            default_limit_requests: None,
+            default_limit_period: None,
             cors_origin: CrossOrigins::default(),
+            max_body_bytes: None,
             max_requests_per_second: None,
         }
     }
 }
 
 impl Listener {
+    /// The lower of its two limits; 0 is no limit.
+    fn calls_per_sec(&self) -> Option<u32> {
+        let period_ms = self.default_limit_period.map_or(1_000, |period| period.millis().max(1));
+        let per_sec =
+            |requests: u32| (u64::from(requests) * 1_000).div_ceil(period_ms).try_into().unwrap_or(u32::MAX);
+        let limits = [self.qps_limit, self.default_limit_requests.map(per_sec)];
+        limits.into_iter().flatten().filter(|limit| *limit > 0).min().or(self.qps_limit)
+    }
+
     fn address(&self, usual_port: u16) -> Option<SocketAddr> {
         self.enable_server.then(|| SocketAddr::new(self.ip_address, self.port.unwrap_or(usual_port)))
     }
@@ -120,8 +147,6 @@ struct NodeClient {
 struct SseServer {
     #[serde(deserialize_with = "switch")]
     enable_server: bool,
-    #[serde(deserialize_with = "switch")]
-    disable_event_persistence: bool,
     connections: Vec<Connection>,
     event_stream_server: EventStreamServer,
 }
@@ -130,7 +155,6 @@ impl Default for SseServer {
     fn default() -> Self {
         Self {
             enable_server: true,
-            disable_event_persistence: false,
             connections: Vec::new(),
             event_stream_server: EventStreamServer::default(),
         }
@@ -168,33 +192,39 @@ struct EventStreamServer {
 #[serde(default)]
 struct Storage {
     storage_folder: Option<PathBuf>,
+    storage_path: Option<PathBuf>,
+    sqlite_config: Sqlite,
     postgresql_config: Option<Postgres>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Sqlite {
+    file_name: Option<PathBuf>,
 }
 
 const LOCAL: &str = "127.0.0.1";
 
 impl Original {
+    /// The file's keys, with their treatment.
+    pub fn settings() -> Vec<OriginalSetting> {
+        keys::settings()
+    }
+
     /// Reads the file's tables.
     ///
     /// # Errors
     /// A value has another type; the error names its key.
-    pub fn read(tables: Value) -> Result<Self, serde_path_to_error::Error<serde_json::Error>> {
-        let unknown = unknown_keys(&tables);
+    pub fn read(mut tables: Value) -> Result<Self, serde_path_to_error::Error<serde_json::Error>> {
+        keys::upgrade(&mut tables);
+        let keys::Review { ignored: mut remarks, rejected } = keys::review(&tables);
         let File { network_name, rpc_server, sse_server, storage, rest_api_server, admin_api_server } =
             serde_path_to_error::deserialize(tables)?;
         let rpc = rpc_server.unwrap_or(RpcServer { main_server: None, ..RpcServer::default() });
         let sse = sse_server.unwrap_or(SseServer { enable_server: false, ..SseServer::default() });
         let defaults = Config::default();
-        let remarks = [
-            (
-                sse.disable_event_persistence,
-                "events are stored regardless, because everything is served from the store",
-            ),
-            (
-                !sse.enable_server,
-                "node events are followed regardless, for /block and the features that depend on it",
-            ),
-        ];
+        let speculative = rpc.speculative_exec_server.as_ref();
+        let body_bytes_max = rpc.main_server.as_ref().and_then(|server| server.max_body_bytes);
         let requests_per_sec = rest_api_server.as_ref().and_then(|server| server.max_requests_per_second);
         let silence = sse.connections.iter().filter_map(|node| node.no_message_timeout_in_seconds).max();
         let config = Config {
@@ -206,11 +236,19 @@ impl Original {
                 SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), sse.event_stream_server.port.unwrap_or(19_999))
             }),
             rpc_address: rpc.main_server.as_ref().and_then(|server| server.address(7_777)),
-            speculative_address: rpc.speculative_exec_server.and_then(|server| server.address(7_778)),
+            speculative_address: speculative.and_then(|server| server.address(7_778)),
+            speculative_calls_per_sec: speculative.and_then(Listener::calls_per_sec),
+            speculative_cors_origins: speculative.map(|server| server.cors_origin.clone()),
+            speculative_body_bytes_max: speculative
+                .and_then(|server| server.max_body_bytes)
+                .filter(|bytes| *bytes > 0),
+            rpc_body_bytes_max: body_bytes_max
+                .filter(|bytes| *bytes > 0)
+                .unwrap_or(defaults.rpc_body_bytes_max),
             rpc_calls_per_sec: rpc
                 .main_server
                 .as_ref()
-                .and_then(|server| server.qps_limit)
+                .and_then(Listener::calls_per_sec)
                 .unwrap_or(defaults.rpc_calls_per_sec),
             rpc_cors_origins: rpc.main_server.map(|server| server.cors_origin).unwrap_or_default(),
             requests_per_sec: requests_per_sec.unwrap_or(defaults.requests_per_sec),
@@ -225,17 +263,20 @@ impl Original {
                 .map_or(defaults.port_message_mib_max, |bytes| bytes.div_ceil(1 << 20)),
             ..defaults
         };
-        let stores_events = !config.is_rpc_only();
+        if !sse.enable_server && !config.is_rpc_only() {
+            remarks.push(
+                "node events are followed regardless, for /block and the features that depend on it"
+                    .to_owned(),
+            );
+        }
         Ok(Self {
             config,
             storage_folder: storage.storage_folder,
-            postgres: storage.postgresql_config.filter(|postgres| postgres.enabled),
-            remarks: remarks
-                .into_iter()
-                .filter(|(applies, _)| *applies && stores_events)
-                .map(|(_, remark)| remark.to_owned())
-                .chain(unknown.into_iter().map(|key| format!("{key} is an unknown key and has no effect")))
-                .collect(),
+            storage_path: storage.storage_path,
+            sqlite_file: storage.sqlite_config.file_name,
+            postgres: storage.postgresql_config.filter(|postgres| postgres.enabled != Some(false)),
+            remarks,
+            rejected,
         })
     }
 }
@@ -306,114 +347,4 @@ fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> 
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_file_with_host_names_and_few_keys_is_enough() {
-        let read = Original::read(json!({
-            "rpc_server": {
-                "main_server": { "enable_server": true, "ip_address": "0.0.0.0", "port": 7777, "enable_block_prefetch": true },
-                "node_client": { "ip_address": "casper-node", "port": 28101 },
-            },
-            "sse_server": { "connections": [{ "ip_address": "casper-node", "sse_port": 18101, "rest_port": 14101 }] },
-            "storage": { "storage_folder": "/data/sidecar", "sqlite_config": { "file_name": "x.db3" } },
-            "rest_api_server": { "enable_server": true, "port": 18888 },
-            "admin_api_server": { "enable_server": false },
-        }));
-        let Original { config, storage_folder, postgres, remarks } = read.unwrap();
-        assert_eq!((config.nodes.len(), config.nodes[0].host.as_str()), (1, "casper-node"));
-        assert_eq!(config.rpc_address, Some("0.0.0.0:7777".parse().unwrap()));
-        assert_eq!(config.sse_address, Some("0.0.0.0:19999".parse().unwrap()));
-        assert_eq!((config.admin_address, config.speculative_address, config.network), (None, None, None));
-        assert_eq!((storage_folder, postgres), (Some("/data/sidecar".into()), None));
-        let [unknown] = &remarks[..] else { panic!("{remarks:?}") };
-        assert!(
-            unknown.starts_with("rpc_server.main_server.enable_block_prefetch is an unknown key"),
-            "{unknown}"
-        );
-    }
-
-    /// Host and ports of the nodes in such a file.
-    fn nodes_of(tables: Value) -> Vec<(String, [u16; 3])> {
-        let Original { config, remarks, .. } = Original::read(tables).unwrap();
-        assert!(remarks.iter().all(|remark| !remark.contains("unknown key")), "{remarks:?}");
-        let ports = |node: &NodeConfig| [node.sse_port, node.rest_port, node.binary_port];
-        config.nodes.iter().map(|node| (node.host.clone(), ports(node))).collect()
-    }
-
-    #[test]
-    fn the_originals_own_files_name_the_nodes_that_are_there() {
-        let local = |ports: [u16; 3]| (LOCAL.to_owned(), ports);
-        // Of an installed node that only serves JSON-RPC.
-        let installed = json!({
-            "rpc_server": {
-                "main_server": { "enable_server": true, "ip_address": "0.0.0.0", "port": 7777 },
-                "node_client": {
-                    "ip_address": "127.0.0.1", "port": 7779, "request_limit": 3,
-                    "exponential_backoff": { "initial_delay_ms": 1000, "coefficient": 2 },
-                },
-            },
-        });
-        assert_eq!(nodes_of(installed), [local([9_999, 8_888, 7_779])]);
-        // Of a test network on one machine.
-        let connection =
-            |port: u16| json!({ "ip_address": "127.0.0.1", "sse_port": port, "rest_port": port - 4_000 });
-        let network = json!({
-            "rpc_server": { "node_client": { "ip_address": "0.0.0.0", "port": 28_102 } },
-            "sse_server": { "connections": [connection(18_101), connection(18_102)] },
-        });
-        let nodes = [local([18_102, 14_102, 28_102]), local([18_101, 14_101, 28_101])];
-        assert_eq!(nodes_of(network), nodes);
-        // Without JSON-RPC no other node is followed than those that are named.
-        let events =
-            json!({ "sse_server": { "connections": [{ "ip_address": "168.254.51.1", "sse_port": 9999 }] } });
-        assert_eq!(nodes_of(events), [("168.254.51.1".to_owned(), [9_999, 8_888, 7_779])]);
-    }
-
-    #[test]
-    fn a_variables_text_may_be_a_number_or_a_switch() {
-        let read = Original::read(json!({
-            "rest_api_server": { "enable_server": "true", "port": "18000", "max_requests_per_second": "7" },
-            "admin_api_server": { "enable_server": "false" },
-            "storage": { "postgresql_config": { "enabled": "true", "port": "5433", "database_password": "12345" } },
-        }));
-        let Original { config, postgres, .. } = read.unwrap();
-        assert_eq!(config.rest_address, Some("0.0.0.0:18000".parse().unwrap()));
-        assert_eq!((config.requests_per_sec, config.admin_address), (7, None));
-        assert_eq!(postgres.and_then(|postgres| postgres.port), Some(5_433));
-        assert!(Original::read(json!({ "rest_api_server": { "enable_server": "yes" } })).is_err());
-    }
-
-    #[test]
-    fn the_limits_of_the_file_are_ours() {
-        let read = Original::read(json!({
-            "rpc_server": {
-                "main_server": { "qps_limit": 7, "cors_origin": "https://app.example" },
-                "node_client": { "max_message_size_bytes": 8_388_608 },
-            },
-            "sse_server": {
-                "connections": [{ "no_message_timeout_in_seconds": 90 }],
-                "event_stream_server": { "max_concurrent_subscribers": 30 },
-            },
-            "rest_api_server": { "max_concurrent_requests": 50, "max_requests_per_second": 40 },
-            // Of one reader of metrics.
-            "admin_api_server": { "max_concurrent_requests": 1, "max_requests_per_second": 1 },
-        }));
-        let config = read.unwrap().config;
-        assert_eq!((config.rpc_calls_per_sec, config.requests_per_sec, config.subscribers_max), (7, 40, 30));
-        assert_eq!((config.port_message_mib_max, config.silence_secs_max), (8, 90));
-        assert_eq!(json!(config.rpc_cors_origins), json!(["https://app.example"]));
-        // An empty text is the original's word for no origin.
-        let closed = Original::read(json!({ "rpc_server": { "main_server": { "cors_origin": "" } } }));
-        assert_eq!(closed.unwrap().config.rpc_cors_origins, CrossOrigins::default());
-    }
-
-    #[test]
-    fn a_value_of_another_type_is_named_by_its_place() {
-        let error = Original::read(json!({ "rest_api_server": { "port": "many" } })).unwrap_err();
-        assert_eq!(error.path().to_string(), "rest_api_server.port");
-    }
-}
+mod tests;

@@ -195,6 +195,7 @@ impl Answers for Inside {
     async fn node(&self, path: &[&str]) -> Fact<Value> {
         match path {
             ["health", "detailed"] => serde_json::to_value(&self.node).map_err(|error| error.to_string()),
+            ["health", "settings"] => Ok(json!({ "settings": self.api.settings })),
             ["status"] => Ok(json!({ "roles": self.api.roles })),
             _ => self.get(&format!("/{}", path.join("/"))).await,
         }

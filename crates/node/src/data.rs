@@ -24,7 +24,7 @@ const LOCK_FILE: &str = "bowline.lock";
 const DATABASE_FILE: &str = "bowline.db";
 pub(crate) const SEQUENCER_FILE: &str = "sequencer.key";
 pub(crate) const SECRETS_FILE: &str = "secrets.key";
-const ADMIN_FILE: &str = "admin.key";
+pub(crate) const ADMIN_FILE: &str = "admin.key";
 /// The keys that rotations have introduced; absent before the first one.
 pub(crate) const ROTATED_FILE: &str = "rotated.key";
 const BALLAST_FILE: &str = "bowline.ballast";

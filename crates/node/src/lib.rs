@@ -21,6 +21,7 @@ mod figures;
 mod metrics;
 mod node;
 mod optional;
+mod original_database;
 mod parts;
 mod process;
 mod store;
@@ -40,8 +41,9 @@ pub use bowline_part::Role;
 #[cfg(feature = "chain")]
 pub use config::{AccumenOverrides, AccumenRemarks};
 pub use config::{
-    BackupConfig, Config, ConfigError, DiskConfig, EnvironmentName, LogConfig, LogOutput, LogStyle, Roles,
-    SequencerConfig, StoreConfig, UNSERVED, environment, unread_variables,
+    Adoption, BackupConfig, Config, ConfigError, DiskConfig, EnvironmentName, LogConfig, LogOutput, LogStyle,
+    OriginalTable, Roles, SequencerConfig, StoreConfig, environment, original_tables, original_variables,
+    unread_variables,
 };
 #[cfg(feature = "agents")]
 pub use config::{CaxtonOverrides, Drift, expand_variables, read_tables};

@@ -142,13 +142,17 @@ fn archive(config: &Config) -> bowline_archive::ArchivePart {
 #[cfg(feature = "approvals")]
 fn approvals(config: &Config) -> bowline_approvals::ApprovalsPart {
     let surroundings = bowline_approvals::Surroundings {
-        access: config.api.access(Vec::new()),
+        access: bowline_http::AccessConfig {
+            address_limit: config.api.approvals_rate_limit,
+            ..config.api.access(Vec::new())
+        },
         limits: config.line.limits.clone(),
         #[cfg(feature = "triggers")]
         secrets_key: config.triggers.secrets_key.clone(),
         #[cfg(not(feature = "triggers"))]
         secrets_key: None,
         open_archive: Some(crate::documents::open),
+        is_maintenance: config.roles == crate::config::Roles::NONE,
         neighbours: config.api.metrics_ip_allowlist.clone(),
     };
     bowline_approvals::ApprovalsPart::new(config.approvals.clone(), surroundings)

@@ -1,4 +1,6 @@
 //! Opens the store that the configuration names, and waits for a database that is still starting.
+//!
+//! No new store is created in an original product's database, or while one of that product's settings cannot be honoured.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use bowline_store::{
 };
 
 use crate::config::StoreConfig;
+use crate::original_database::{self, OriginalDatabase};
 use crate::parts::schema;
 
 /// The store could not be opened.
@@ -19,9 +22,15 @@ pub struct StoreOpenError {
     pub engine: &'static str,
     /// Why.
     pub cause: StoreError,
+    /// The operator's next step, if the cause's kind does not imply it.
+    pub remedy: Option<String>,
 }
 
 impl StoreOpenError {
+    fn postgres(cause: StoreError) -> Self {
+        Self { engine: POSTGRES, cause, remedy: None }
+    }
+
     /// Whether it is the embedded store, a file of the data folder.
     pub fn is_embedded(&self) -> bool {
         self.engine == SQLITE
@@ -30,6 +39,7 @@ impl StoreOpenError {
 
 /// The name of the embedded engine.
 const SQLITE: &str = "SQLite";
+const POSTGRES: &str = "PostgreSQL";
 
 /// Opens PostgreSQL if the configuration has a URL, else the embedded database. Migrations that were applied
 /// come along.
@@ -42,10 +52,14 @@ pub async fn open_store(
     migrate: bool,
 ) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
     let Some(url) = &config.url else {
+        if !database.exists() {
+            require_met_settings(config, SQLITE)?;
+        }
         let sqlite =
             SqliteConfig { readers: config.readers, migrate, schema: schema(), ..SqliteConfig::at(database) };
         let opened = SqliteStore::open(sqlite).await;
-        let (store, applied) = opened.map_err(|cause| StoreOpenError { engine: SQLITE, cause })?;
+        let (store, applied) =
+            opened.map_err(|cause| StoreOpenError { engine: SQLITE, cause, remedy: None })?;
         return Ok((Arc::new(store), applied));
     };
     let postgres = PostgresConfig {
@@ -58,18 +72,58 @@ pub async fn open_store(
         migrate,
         schema: schema(),
     };
-    for attempt in 1.. {
-        match PostgresStore::open(postgres.clone()).await {
+    let mut attempt = 1;
+    loop {
+        match open_postgres(config, &postgres).await {
             Ok((store, applied)) => return Ok((Arc::new(store), applied)),
-            Err(cause) if cause.retryable() && attempt < config.startup_tries_max => {
-                tracing::warn!(component = "node", %cause, attempt, "Database not ready, waiting");
+            Err(error) if error.cause.retryable() && attempt < config.startup_tries_max => {
+                tracing::warn!(component = "node", cause = %error.cause, attempt, "Database not ready, waiting");
                 tokio::time::sleep(Duration::from_secs(config.startup_retry_secs)).await;
             }
-            Err(cause) => return Err(StoreOpenError { engine: "PostgreSQL", cause }),
+            Err(error) => return Err(error),
+        }
+        attempt += 1;
+    }
+}
+
+async fn open_postgres(
+    config: &StoreConfig,
+    postgres: &PostgresConfig,
+) -> Result<(PostgresStore, Vec<AppliedMigration>), StoreOpenError> {
+    // The first attempt changes nothing, and shows whether the database has a store.
+    let cause = match PostgresStore::open(PostgresConfig { migrate: false, ..postgres.clone() }).await {
+        Ok(opened) => return Ok(opened),
+        Err(cause) => cause,
+    };
+    let is_new = matches!(cause, StoreError::NeedsMigration { found: 0, .. });
+    // Another product's table of migrations has other columns, which is an internal error.
+    if is_new || matches!(cause, StoreError::Internal(_)) {
+        let original = original_database::recognize(&postgres.url).await.map_err(StoreOpenError::postgres)?;
+        if let Some(OriginalDatabase { product, importer, .. }) = original {
+            let cause = StoreError::Unfit(format!("it belongs to {product}, and was left unchanged"));
+            let remedy = format!(
+                "give Bowline an empty database, and copy this one into it with `bowline import --from {importer} SOURCE`"
+            );
+            return Err(StoreOpenError { engine: POSTGRES, cause, remedy: Some(remedy) });
         }
     }
+    if is_new {
+        require_met_settings(config, POSTGRES)?;
+    }
+    if postgres.migrate && matches!(cause, StoreError::NeedsMigration { .. }) {
+        return PostgresStore::open(postgres.clone()).await.map_err(StoreOpenError::postgres);
+    }
+    Err(StoreOpenError::postgres(cause))
+}
+
+fn require_met_settings(config: &StoreConfig, engine: &'static str) -> Result<(), StoreOpenError> {
+    if config.unmet_settings.is_empty() {
+        return Ok(());
+    }
+    let settings = config.unmet_settings.join("\n       ");
     Err(StoreOpenError {
-        engine: "PostgreSQL",
-        cause: StoreError::Unavailable("no attempt was made".to_owned()),
+        engine,
+        cause: StoreError::Unfit(format!("a new installation rejects these settings:\n       {settings}")),
+        remedy: Some("correct the listed settings; see docs/reference/generated/originals.md".to_owned()),
     })
 }

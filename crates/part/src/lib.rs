@@ -10,6 +10,7 @@ mod built;
 mod carry;
 mod fault;
 mod look;
+mod original;
 mod role;
 
 use std::fmt::Debug;
@@ -29,6 +30,7 @@ pub use built::{
 pub use carry::CarryOver;
 pub use fault::Fault;
 pub use look::{Answers, CheckName, Examiner, Look, names, run};
+pub use original::{OriginalSetting, Treatment};
 pub use role::Role;
 
 /// A subsystem with its settings, not yet put together.

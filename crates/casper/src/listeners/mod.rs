@@ -21,7 +21,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use bowline_http::{Error, OpenLimits, Server, ServerLimits, open_framed, open_to_pages};
+use bowline_http::{CrossOrigins, Error, OpenLimits, Server, ServerLimits, open_framed, open_to_pages};
 use bowline_runtime::{MetricsHandle, Tasks};
 use serde_json::json;
 
@@ -87,12 +87,23 @@ impl Listeners {
     async fn with_rpc(self, config: &Config, port: &Port, network: Option<Network>) -> Result<Self, Error> {
         let Self(mut bound) = self;
         let rpc = Rpc::new(port.clone(), network, config.rpc_calls_per_sec);
-        let routes = |rpc| framed(open_to_pages(rpc::router(rpc), config.rpc_cors_origins.clone()));
+        let routes = |rpc, origins: &CrossOrigins, body_bytes_max| {
+            open_framed(
+                open_to_pages(rpc::router(rpc), origins.clone()),
+                OpenLimits { body_bytes_max, ..LIMITS },
+            )
+        };
         if let Some(server) = bind("casper rpc", config.rpc_address, 1_024).await? {
-            bound.push(("casper rpc", server.serving(routes(rpc.clone()))));
+            bound.push((
+                "casper rpc",
+                server.serving(routes(rpc.clone(), &config.rpc_cors_origins, config.rpc_body_bytes_max)),
+            ));
         }
         if let Some(server) = bind("casper speculative rpc", config.speculative_address, 64).await? {
-            bound.push(("casper speculative rpc", server.serving(routes(rpc.speculative()))));
+            let rpc = rpc.speculative(config.speculative_calls_per_sec.unwrap_or(config.rpc_calls_per_sec));
+            let origins = config.speculative_cors_origins.as_ref().unwrap_or(&config.rpc_cors_origins);
+            let body_bytes_max = config.speculative_body_bytes_max.unwrap_or(config.rpc_body_bytes_max);
+            bound.push(("casper speculative rpc", server.serving(routes(rpc, origins, body_bytes_max))));
         }
         Ok(Self(bound))
     }

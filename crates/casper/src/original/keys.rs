@@ -1,126 +1,263 @@
-//! The keys of the original sidecar's settings file, to find misspelt ones.
+//! The table of the original sidecar's settings: every key, and whether it has an effect.
 //!
-//! Some of these keys have no effect here, as the sidecar's runbook says. This file refuses to judge values.
+//! Keys of version 1 are moved to their places in version 2 before the file is read. This file does not validate values.
 
+use bowline_part::{OriginalSetting, Treatment};
 use serde_json::Value;
 
-const RPC_KEYS: &[&str] =
-    &["enable_server", "ip_address", "port", "qps_limit", "max_body_bytes", "cors_origin"];
-const HTTP_KEYS: &[&str] = &[
-    "enable_server",
-    "ip_address",
-    "port",
-    "max_concurrent_requests",
-    "max_requests_per_second",
-    "request_timeout_in_seconds",
-];
-
-/// The keys of each table in the original's file, by the table's name.
-const KEYS: [(&str, &[&str]); 14] = [
-    (
-        "",
-        &[
-            "max_thread_count",
-            "max_blocking_thread_count",
-            "network_name",
-            "rpc_server",
-            "sse_server",
-            "storage",
-            "rest_api_server",
-            "admin_api_server",
-        ],
-    ),
-    ("rpc_server", &["main_server", "speculative_exec_server", "node_client"]),
-    ("main_server", RPC_KEYS),
-    ("speculative_exec_server", RPC_KEYS),
-    (
-        "node_client",
-        &[
-            "ip_address",
-            "port",
-            "max_message_size_bytes",
-            "request_limit",
-            "request_buffer_size",
-            "message_timeout_secs",
-            "client_access_timeout_secs",
-            "keepalive_timeout_ms",
-            "exponential_backoff",
-        ],
-    ),
-    ("exponential_backoff", &["initial_delay_ms", "max_delay_ms", "coefficient", "max_attempts"]),
-    (
-        "sse_server",
-        &[
-            "enable_server",
-            "emulate_legacy_sse_apis",
-            "inbound_channel_size",
-            "outbound_channel_size",
-            "disable_event_persistence",
-            "connections",
-            "event_stream_server",
-        ],
-    ),
-    (
-        "connections",
-        &[
-            "ip_address",
-            "sse_port",
-            "rest_port",
-            "max_attempts",
-            "delay_between_retries_in_seconds",
-            "allow_partial_connection",
-            "enable_logging",
-            "connection_timeout_in_seconds",
-            "no_message_timeout_in_seconds",
-            "sleep_between_keep_alive_checks_in_seconds",
-        ],
-    ),
-    ("event_stream_server", &["port", "max_concurrent_subscribers", "event_stream_buffer_length"]),
-    ("storage", &["storage_folder", "sqlite_config", "postgresql_config"]),
-    ("sqlite_config", &["enabled", "file_name", "max_connections_in_pool", "wal_autocheckpointing_interval"]),
-    (
-        "postgresql_config",
-        &[
-            "enabled",
-            "host",
-            "port",
-            "database_name",
-            "database_username",
-            "database_password",
-            "max_connections_in_pool",
-        ],
-    ),
-    ("rest_api_server", HTTP_KEYS),
-    ("admin_api_server", HTTP_KEYS),
-];
-
-/// The places of keys that the original does not have, each once.
-pub(super) fn unknown_keys(tables: &Value) -> Vec<String> {
-    let mut found = Vec::new();
-    add_unknown(tables, ("", ""), &mut found);
-    found
+/// Keys that are treated alike. Those in a list of tables have no index, and `*` stands for any rest of a name.
+struct Row {
+    names: &'static [&'static str],
+    treatment: Treatment,
+    note: &'static str,
 }
 
-/// Adds the unknown keys of one table. A list has a table in each item.
-fn add_unknown(value: &Value, (table, place): (&str, &str), found: &mut Vec<String>) {
+const fn honoured(names: &'static [&'static str], note: &'static str) -> Row {
+    Row { names, treatment: Treatment::Honoured, note }
+}
+
+const fn ignored(names: &'static [&'static str], note: &'static str) -> Row {
+    Row { names, treatment: Treatment::Ignored, note }
+}
+
+const KEYS: &[Row] = &[
+    honoured(&["network_name"], "sets `casper.network`"),
+    honoured(
+        &[
+            "rpc_server.main_server.enable_server",
+            "rpc_server.main_server.ip_address",
+            "rpc_server.main_server.port",
+        ],
+        "set `casper.rpc_address`",
+    ),
+    honoured(
+        &["rpc_server.main_server.qps_limit"],
+        "sets `casper.rpc_calls_per_sec`, per client address and method",
+    ),
+    honoured(&["rpc_server.main_server.cors_origin"], "sets `casper.rpc_cors_origins`"),
+    honoured(&["rpc_server.main_server.max_body_bytes"], "sets `casper.rpc_body_bytes_max`"),
+    honoured(
+        &[
+            "rpc_server.speculative_exec_server.enable_server",
+            "rpc_server.speculative_exec_server.ip_address",
+            "rpc_server.speculative_exec_server.port",
+        ],
+        "set `casper.speculative_address`",
+    ),
+    honoured(&["rpc_server.speculative_exec_server.qps_limit"], "sets `casper.speculative_calls_per_sec`"),
+    honoured(&["rpc_server.speculative_exec_server.cors_origin"], "sets `casper.speculative_cors_origins`"),
+    honoured(
+        &["rpc_server.speculative_exec_server.max_body_bytes"],
+        "sets `casper.speculative_body_bytes_max`",
+    ),
+    honoured(
+        &[
+            "rpc_server.node_client.ip_address",
+            "rpc_server.node_client.port",
+            "sse_server.connections.ip_address",
+            "sse_server.connections.sse_port",
+            "sse_server.connections.rest_port",
+        ],
+        "set `casper.nodes`",
+    ),
+    honoured(&["rpc_server.node_client.max_message_size_bytes"], "sets `casper.port_message_mib_max`"),
+    honoured(
+        &["sse_server.connections.no_message_timeout_in_seconds"],
+        "the longest sets `casper.silence_secs_max`",
+    ),
+    honoured(
+        &["sse_server.enable_server", "sse_server.event_stream_server.port"],
+        "set `casper.sse_address`",
+    ),
+    honoured(&["sse_server.event_stream_server.max_concurrent_subscribers"], "sets `casper.subscribers_max`"),
+    honoured(
+        &["rest_api_server.enable_server", "rest_api_server.ip_address", "rest_api_server.port"],
+        "set `casper.rest_address`",
+    ),
+    honoured(
+        &["rest_api_server.max_requests_per_second"],
+        "sets `casper.requests_per_sec`, per client address and path",
+    ),
+    honoured(
+        &["admin_api_server.enable_server", "admin_api_server.ip_address", "admin_api_server.port"],
+        "set `casper.admin_address`",
+    ),
+    honoured(&["storage.storage_folder"], "sets `data`"),
+    honoured(
+        &[
+            "storage.postgresql_config.enabled",
+            "storage.postgresql_config.host",
+            "storage.postgresql_config.port",
+            "storage.postgresql_config.database_name",
+            "storage.postgresql_config.database_username",
+            "storage.postgresql_config.database_password",
+        ],
+        "set `store.url`; without `enabled`, an installation that has an embedded database keeps it",
+    ),
+    honoured(&["storage.postgresql_config.max_connections_in_pool"], "sets `store.connections_max`"),
+    honoured(&["storage.sqlite_config.enabled"], "SQLite is used unless PostgreSQL is enabled"),
+    honoured(
+        &["storage.sqlite_config.file_name"],
+        "the store is `bowline.db` in the same folder; if this file exists, a warning names the command that imports it",
+    ),
+    honoured(
+        &["storage.storage_path"],
+        "version 1's name for `storage.storage_folder`; an installation that has an embedded database elsewhere keeps it",
+    ),
+    ignored(
+        &["sse_server.disable_event_persistence"],
+        "events are always stored, because they are served from the store",
+    ),
+    ignored(&["sse_server.emulate_legacy_sse_apis"], "the streams of version 1 are always served"),
+    ignored(
+        &[
+            "rest_api_server.max_concurrent_requests",
+            "rest_api_server.request_timeout_in_seconds",
+            "admin_api_server.max_concurrent_requests",
+            "admin_api_server.request_timeout_in_seconds",
+        ],
+        "each listener has fixed limits on connections, concurrent requests and memory, and a timeout of 60 seconds",
+    ),
+    ignored(
+        &["admin_api_server.max_requests_per_second"],
+        "`casper.requests_per_sec` limits this listener too",
+    ),
+    honoured(
+        &[
+            "rpc_server.main_server.default_limit_requests",
+            "rpc_server.main_server.default_limit_period",
+            "rpc_server.speculative_exec_server.default_limit_requests",
+            "rpc_server.speculative_exec_server.default_limit_period",
+        ],
+        "the same as `qps_limit`, rounded up to whole calls per second; the lower of the two applies",
+    ),
+    Row {
+        names: &["rpc_server.main_server.limits.*", "rpc_server.speculative_exec_server.limits.*"],
+        treatment: Treatment::Rejected,
+        note: "all methods have the same limit; set it in `qps_limit` (an RPC-only sidecar only logs this)",
+    },
+    ignored(
+        &["rpc_server.main_server.enable_block_prefetch"],
+        "results are cached when they are first requested",
+    ),
+    ignored(
+        &["rpc_server.node_client.request_limit", "rpc_server.node_client.request_buffer_size"],
+        "`casper.port_connections_max` and `casper.port_requests_per_sec` protect the node",
+    ),
+    ignored(
+        &[
+            "rpc_server.node_client.message_timeout_secs",
+            "rpc_server.node_client.client_access_timeout_secs",
+            "rpc_server.node_client.keepalive_timeout_ms",
+            "rpc_server.node_client.exponential_backoff.*",
+            "sse_server.connections.max_attempts",
+            "sse_server.connections.delay_between_retries_in_seconds",
+            "sse_server.connections.connection_timeout_in_seconds",
+            "sse_server.connections.sleep_between_keep_alive_checks_in_seconds",
+        ],
+        "timeouts and backoff are fixed, and the sidecar never stops reconnecting",
+    ),
+    ignored(&["sse_server.connections.allow_partial_connection"], "a node has one event stream"),
+    ignored(&["sse_server.connections.enable_logging"], "use `RUST_LOG`"),
+    ignored(
+        &[
+            "sse_server.inbound_channel_size",
+            "sse_server.outbound_channel_size",
+            "sse_server.event_stream_server.event_stream_buffer_length",
+        ],
+        "subscribers read from the store",
+    ),
+    ignored(
+        &[
+            "storage.sqlite_config.max_connections_in_pool",
+            "storage.sqlite_config.wal_autocheckpointing_interval",
+        ],
+        "the embedded database is tuned automatically",
+    ),
+    ignored(
+        &["max_thread_count", "max_blocking_thread_count"],
+        "the number of threads follows the number of cores",
+    ),
+];
+
+/// The top-level keys of version 1, and their places in version 2.
+const VERSION_1: [(&str, &[&str]); 6] = [
+    ("connections", &["sse_server", "connections"]),
+    ("event_stream_server", &["sse_server", "event_stream_server"]),
+    ("inbound_channel_size", &["sse_server", "inbound_channel_size"]),
+    ("outbound_channel_size", &["sse_server", "outbound_channel_size"]),
+    ("rest_server", &["rest_api_server"]),
+    ("admin_server", &["admin_api_server"]),
+];
+
+pub(super) fn settings() -> Vec<OriginalSetting> {
+    let current = KEYS.iter().map(|row| OriginalSetting {
+        names: row.names.to_vec(),
+        treatment: row.treatment,
+        note: row.note.to_owned(),
+    });
+    let renamed = VERSION_1.iter().map(|(name, place)| OriginalSetting {
+        names: vec![*name],
+        treatment: Treatment::Honoured,
+        note: format!("version 1's name for `{}`", place.join(".")),
+    });
+    current.chain(renamed).collect()
+}
+
+/// Moves the keys of version 1. A file that has a section of version 2 is left as it is.
+pub(super) fn upgrade(tables: &mut Value) {
+    let Some(top) = tables.as_object_mut() else { return };
+    if ["rpc_server", "sse_server", "rest_api_server", "admin_api_server"]
+        .iter()
+        .any(|name| top.contains_key(*name))
+    {
+        return;
+    }
+    let moved: Vec<_> =
+        VERSION_1.iter().filter_map(|(name, place)| Some((place, top.remove(*name)?))).collect();
+    for (place, value) in moved {
+        *place.iter().fold(&mut *tables, |table, key| &mut table[*key]) = value;
+    }
+}
+
+/// The keys of a file that have no effect, each with the reason.
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    pub(super) ignored: Vec<String>,
+    pub(super) rejected: Vec<String>,
+}
+
+pub(super) fn review(tables: &Value) -> Review {
+    let mut names = Vec::new();
+    collect_names(tables, "", &mut names);
+    let mut review = Review::default();
+    for name in names {
+        let has =
+            |known: &&str| known.strip_suffix('*').map_or(*known == name, |prefix| name.starts_with(prefix));
+        match KEYS.iter().find(|row| row.names.iter().any(has)).map(|row| (row.treatment, row.note)) {
+            Some((Treatment::Honoured, _)) => {}
+            Some((Treatment::Ignored, note)) => review.ignored.push(format!("{name} has no effect: {note}")),
+            Some((Treatment::Rejected, note)) => review.rejected.push(format!("{name}: {note}")),
+            None => review.ignored.push(format!("{name} is an unknown key and has no effect")),
+        }
+    }
+    review
+}
+
+fn collect_names(value: &Value, place: &str, names: &mut Vec<String>) {
     match value {
         Value::Array(items) => {
             for item in items {
-                add_unknown(item, (table, place), found);
+                collect_names(item, place, names);
             }
         }
         Value::Object(members) => {
-            let known =
-                KEYS.iter().find(|(name, _)| *name == table).map(|(_, keys)| *keys).unwrap_or_default();
             for (key, value) in members {
                 let place = if place.is_empty() { key.clone() } else { format!("{place}.{key}") };
-                if known.contains(&key.as_str()) {
-                    add_unknown(value, (key, &place), found);
-                } else if !found.contains(&place) {
-                    found.push(place);
-                }
+                collect_names(value, &place, names);
             }
         }
-        _ => {}
+        _ if names.iter().any(|known| known == place) => {}
+        _ => names.push(place.to_owned()),
     }
 }

@@ -122,8 +122,8 @@ impl Rpc {
     }
 
     /// The interface for execution without a block.
-    pub(crate) fn speculative(&self) -> Self {
-        Self { is_speculative: true, ..self.clone() }
+    pub(crate) fn speculative(&self, calls_per_sec: u32) -> Self {
+        Self { is_speculative: true, limits: Arc::new(Limits::new(calls_per_sec)), ..self.clone() }
     }
 }
 

@@ -6,11 +6,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use bowline_part::{OriginalSetting, Treatment};
+use bowline_types::Secret;
 use serde_json::Value;
 
+use super::security::Security;
 use super::values::{
-    Refused, address, flag, millis, number, parsed, path, seconds, secret, secrets, some_number, some_text,
-    texts,
+    Refused, address, flag, millis, number, parsed, path, seconds, secret, secrets, some_flag, some_number,
+    some_text, texts,
 };
 use crate::config::Config;
 use crate::model::Namespace;
@@ -30,7 +33,18 @@ pub(super) struct Draft {
     /// Whether the label is reserved for the account of the sequencer's key.
     pub(super) enforces_namespace: bool,
     pub(super) reserved_label: Option<Namespace>,
-    pub(super) remarks: Vec<&'static str>,
+    pub(super) remarks: Vec<String>,
+    pub(super) log_format: Option<String>,
+    pub(super) log_output: Option<String>,
+    pub(super) signer_type: Option<String>,
+    pub(super) profile_path: Option<PathBuf>,
+    /// The endpoints to use if no list is given.
+    pub(super) client_endpoints: Vec<Secret>,
+    pub(super) wasm_gas_limit: Option<u64>,
+    pub(super) disables_bridge: bool,
+    pub(super) mocks_network: bool,
+    pub(super) serves_metrics: Option<bool>,
+    pub(super) security: Security,
 }
 
 /// A key with its names.
@@ -38,10 +52,28 @@ pub(super) struct Key {
     pub(super) names: &'static [&'static str],
     /// The field that it fills, with a dot after each part.
     field: &'static str,
+    /// The effect, if the field does not show it; for a key without a field, the reason why it has none.
+    note: &'static str,
     pub(super) read: fn(&mut Draft, &Value) -> Result<(), Refused>,
 }
 
 impl Key {
+    pub(super) fn setting(&self) -> OriginalSetting {
+        let note = match self.field.strip_prefix("config.") {
+            Some(setting) if self.note.is_empty() => {
+                format!("sets `chain.{}`", setting.trim_end_matches('.'))
+            }
+            _ => self.note.to_owned(),
+        };
+        let treatment = if self.field.is_empty() { Treatment::Ignored } else { Treatment::Honoured };
+        OriginalSetting { names: self.names.to_vec(), treatment, note }
+    }
+
+    /// The reason why the key has no effect; `None` if it has one.
+    pub(super) fn reason_for_ignoring(&self) -> Option<&'static str> {
+        self.field.is_empty().then_some(self.note)
+    }
+
     /// Whether it is that setting of ours, such as `chain.wasm.pages_max`.
     pub(super) fn sets(&self, setting: &str) -> bool {
         let field = self.field.trim_end_matches('.');
@@ -51,9 +83,10 @@ impl Key {
 
 /// A key for a setting, and what reads its value.
 macro_rules! key {
-    ($($name:literal),+ => $($field:ident).+ = $read:ident) => {
+    ($($name:literal),+ => $($field:ident).+ = $read:ident $(, $note:literal)?) => {
         Key {
             names: &[$($name),+],
+            note: concat!("" $(, $note)?),
             field: concat!($(stringify!($field), "."),+),
             read: |draft, value| {
                 draft.$($field).+ = $read(value)?;
@@ -63,28 +96,19 @@ macro_rules! key {
     };
 }
 
-/// A key without an effect here, and the reason.
-macro_rules! idle {
-    ($name:literal, $reason:literal) => {
-        Key {
-            names: &[$name],
-            field: "",
-            read: |draft, _| {
-                draft.remarks.push(concat!($name, " has no effect: ", $reason));
-                Ok(())
-            },
-        }
-    };
+/// Keys without an effect here, and the reason.
+const fn idle(names: &'static [&'static str], reason: &'static str) -> Key {
+    Key { names, field: "", note: reason, read: |_, _| Ok(()) }
 }
 
 /// Every key that is known.
 pub(super) const KEYS: &[Key] = &[
     key!("chain_id", "sequencer_id" => config.id = parsed),
-    key!("network.name" => network = some_text),
-    key!("profiles.name" => profile = some_text),
+    key!("network.name" => network = some_text, "selects the network and its profile"),
+    key!("profiles.name" => profile = some_text, "the same as `network.name`, which has precedence"),
     key!("block_time" => config.block_time_ms = millis),
     key!("max_transactions" => config.transactions_max = number),
-    key!("block_gas_limit" => block_gas_max = some_number),
+    key!("block_gas_limit" => block_gas_max = some_number, "sets `chain.block_gas_max`"),
     key!("heartbeat" => config.heartbeat_secs = seconds),
     key!("peers" => config.peers = texts),
     key!("sequencers" => config.sequencers = parsed),
@@ -95,14 +119,14 @@ pub(super) const KEYS: &[Key] = &[
     key!("clock.downtime_secs_max" => config.clock.downtime_secs_max = number),
     key!("genesis" => config.genesis = parsed),
     key!("namespaces" => config.namespaces = parsed),
-    key!("namespace.enforce" => enforces_namespace = flag),
-    key!("namespace.reserved_label" => reserved_label = parsed),
+    key!("namespace.enforce" => enforces_namespace = flag, "reserves the label in `chain.namespaces`"),
+    key!("namespace.reserved_label" => reserved_label = parsed, "the label to reserve; `accumen` by default"),
     key!("unsigned" => config.unsigned = flag),
     key!("faucet" => config.faucet = number),
     key!("events_on_line" => config.events_on_line = flag),
-    key!("signer.key", "sequencer_key" => config.private_key = secret),
-    key!("storage.path" => data = path),
-    key!("logging.level" => log_level = some_text),
+    key!("signer.key", "sequencer_key" => config.private_key = secret, "sets `chain.private_key`: a 32-byte seed or a 64-byte key, in hex or base64"),
+    key!("storage.path" => data = path, "sets `data`"),
+    key!("logging.level" => log_level = some_text, "sets `log.filter`, unless `RUST_LOG` does"),
     key!("execution.workers", "execution.worker_count" => config.execution.workers = number),
     key!("execution.queue_size" => config.execution.queue_size = number),
     key!("execution.timeout" => config.execution.timeout_ms = millis),
@@ -144,32 +168,115 @@ pub(super) const KEYS: &[Key] = &[
         => config.bridge.credits.funding_account = parsed),
     key!("rpc_addr", "server.addr" => config.rpc_address = address),
     key!("api_addr", "listen_addr" => config.api_address = address),
-    key!("metrics_addr" => config.metrics_address = address),
+    key!("metrics_addr", "metrics.addr" => config.metrics_address = address),
     key!("health_addr" => config.health_address = address),
-    key!("gateway_addr" => gateway = address),
+    key!("gateway_addr" => gateway = address, "sets the main address; by default 127.0.0.1:8083, or a free port if that is taken"),
     key!("server.tls.cert" => config.server.tls.certificate_file = path),
     key!("server.tls.key" => config.server.tls.key_file = path),
     key!("server.api_keys" => config.server.api_keys = secrets),
     key!("server.cors.origins" => config.server.cors_origins = parsed),
     key!("server.rate.rps" => config.server.calls_per_sec = number),
     key!("server.rate.burst" => config.server.calls_burst = number),
-    key!("storage.backend" => backend = some_text),
-    idle!("anchor_every", "headers are anchored by block count; see bridge.anchor_every_blocks"),
-    idle!("gas_schedule_id", "each block records its gas schedule version"),
-    idle!("pricing.gas_schedule_id", "each block records its gas schedule version"),
-    idle!("pricing.refresh_interval", "gas prices change only with a new release"),
-    idle!("l0.source", "endpoints are set in bridge.endpoints"),
-    idle!("l0.proxy", "endpoints are set in bridge.endpoints"),
-    idle!("l0.ws_path", "outcomes are polled"),
-    idle!("dn_paths.anchors_base", "entries are written to your own account, bridge.anchors_account"),
-    idle!("dn_paths.tx_base", "entries are written to your own account, bridge.metadata_account"),
-    idle!("confirm.wait_for_execution", "every write is tracked until it is executed"),
-    idle!("signer.type", "a key that is not in signer.key is kept in the data folder"),
-    idle!("keystore.path", "a key that is not in signer.key is kept in the data folder"),
-    idle!("events.enable", "outcomes are polled"),
-    idle!("events.reconnect_min", "outcomes are polled"),
-    idle!("events.reconnect_max", "outcomes are polled"),
-    idle!("profiles.path", "the network endpoints are built in"),
-    idle!("max_block_size", "blocks are limited to 32 MiB"),
-    idle!("profile_addr", "there is no such listener"),
+    key!("storage.backend" => backend = some_text, "`memory` discards the data at exit, but only in a file named `local.yaml`"),
+    key!("signer.type" => signer_type = some_text,
+        "`file` and `env` read the key from the file or variable that `signer.key` names; `dev` without a key generates one"),
+    key!("profiles.path" => profile_path = path, "replaces `networks/NETWORK.yaml` as the network's profile"),
+    key!("logging.format" => log_format = some_text, "sets `log.format`, unless `LOG_FORMAT` does"),
+    key!("logging.output" => log_output = some_text, "`stdout` or `stderr` sets `log.output`"),
+    key!("bridge.client.endpoint", "bridge.client.server_url" => client_endpoints = secrets,
+        "sets `chain.bridge.endpoints`, unless a list of endpoints does"),
+    key!("bridge.client.timeout" => config.bridge.call_secs_max = seconds),
+    key!("bridge.stager.max_outputs" => config.bridge.outbox_max = number),
+    key!("wasm.gas_limit" => wasm_gas_limit = some_number, "lowers `chain.execution.gas_limit`"),
+    key!("test.disable_bridge" => disables_bridge = flag, "turns the bridge off"),
+    key!("test.mock_l0" => mocks_network = flag, "turns the bridge off"),
+    key!("monitoring.enable_metrics" => serves_metrics = some_flag, "`false` turns the metrics listener off"),
+    key!("security.enable_tls" => security.requires_tls = flag,
+        "`true` without a certificate is rejected, unless every listener has a loopback address"),
+    key!("security.cert_file" => security.certificate_file = path, "with `security.enable_tls`, the same as `server.tls.cert`"),
+    key!("security.key_file" => security.key_file = path, "with `security.enable_tls`, the same as `server.tls.key`"),
+    key!("security.require_auth" => security.requires_api_key = flag, "`true` is rejected without `server.api_keys`"),
+    key!("security.allowed_origins" => security.origins = parsed, "sets `chain.server.cors_origins`, unless `server.cors.origins` does"),
+    key!("api.rate_limit.enabled" => security.limits_rate = flag, "enables the next two keys, unless `server.rate.rps` is set"),
+    key!("api.rate_limit.requests_per_second" => security.calls_per_sec = some_number, "sets `chain.server.calls_per_sec`"),
+    key!("api.rate_limit.burst" => security.calls_burst = some_number, "sets `chain.server.calls_burst`"),
+    idle(&["anchor_every"], "headers are anchored by block count; see `bridge.anchor_every_blocks`"),
+    idle(&["gas_schedule_id", "pricing.gas_schedule_id"], "each block records its gas schedule version"),
+    idle(&["pricing.refresh_interval"], "gas prices change only with a new release"),
+    idle(&["l0.source", "l0.proxy"], "endpoints are set in `bridge.endpoints`"),
+    idle(
+        &["l0.ws_path", "events.enable", "events.reconnect_min", "events.reconnect_max"],
+        "outcomes are polled",
+    ),
+    idle(
+        &["dn_paths.anchors_base", "dn_paths.anchors"],
+        "entries are written to your own account, `bridge.anchors_account`",
+    ),
+    idle(
+        &["dn_paths.tx_base", "dn_paths.metadata"],
+        "entries are written to your own account, `bridge.metadata_account`",
+    ),
+    idle(&["confirm.wait_for_execution"], "every write is tracked until it is executed"),
+    idle(&["keystore.path"], "a key that `signer` does not supply is kept in the data folder"),
+    idle(&["max_block_size"], "blocks are limited to 32 MiB"),
+    idle(
+        &["profile_addr", "development.enable_pprof", "development.pprof_addr"],
+        "there is no profiler listener",
+    ),
+    idle(
+        &["development.enable_cors", "development.cors_origins"],
+        "origins are set in `security.allowed_origins`",
+    ),
+    idle(&["mempool.priority_enabled", "mempool.cleanup_interval"], "the pool's order and cleanup are fixed"),
+    idle(&["wasm.enable_validation"], "modules are always validated"),
+    idle(&["wasm.debug", "logging.structured", "test.log_level"], "see `logging.level` and `logging.format`"),
+    idle(&["test.fast_blocks"], "see `block_time`"),
+    idle(
+        &[
+            "bridge.client.retry_count",
+            "bridge.client.retry_delay",
+            "bridge.submitter.retry_count",
+            "bridge.submitter.retry_delay",
+            "bridge.submitter.timeout",
+        ],
+        "see `submitter.backoff_min`, `submitter.backoff_max` and `confirm.timeout`",
+    ),
+    idle(
+        &["bridge.submitter.queue_size", "bridge.submitter.batch_size"],
+        "the outbox is the queue; see `bridge.stager`",
+    ),
+    idle(
+        &[
+            "bridge.pricing.base_price",
+            "bridge.pricing.gas_price",
+            "bridge.pricing.size_price",
+            "bridge.pricing.priority_rate",
+        ],
+        "Accumulate sets the fees; `credits.daily_budget` limits spending",
+    ),
+    idle(
+        &["registry.endpoint", "registry.timeout", "registry.cache_ttl", "registry.max_retries"],
+        "no registry is read from Accumulate",
+    ),
+    idle(
+        &["database.type", "database.path", "database.max_connections", "database.connection_timeout"],
+        "the store is set in `storage`",
+    ),
+    idle(
+        &["api.enable_rest", "api.rest_addr", "api.enable_grpc", "api.grpc_addr"],
+        "there is no gRPC, and REST is served at `gateway_addr`",
+    ),
+    idle(&["monitoring.metrics_path"], "metrics are served at `/metrics`"),
+    idle(
+        &["monitoring.enable_tracing", "monitoring.jaeger_endpoint"],
+        "traces are sent to `OTEL_EXPORTER_OTLP_ENDPOINT`",
+    ),
+    idle(
+        &["features.enable_experimental", "features.enable_debug_endpoints", "features.enable_admin_api"],
+        "there are no optional routes, and administration always requires an administrator's key",
+    ),
+    idle(
+        &["performance.gc_target_percentage", "performance.max_procs", "performance.memory_limit"],
+        "it tunes Go's runtime; see `execution.workers` and `execution.memory_limit`",
+    ),
 ];

@@ -4,13 +4,15 @@
 //! the file, and adds flags and the environment.
 
 mod keys;
+mod security;
 mod trust;
 mod values;
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bowline_files::{dotted_keys, suggest_key};
+use bowline_part::OriginalSetting;
 use bowline_types::Secret;
 use serde_json::Value;
 
@@ -42,6 +44,17 @@ const NETWORK_DEFAULT: &str = "local";
 /// The namespace that is reserved if a file names none.
 const NAMESPACE_DEFAULT: &str = "accumen";
 
+/// The settings that a network's profile supplies to a file that lacks them, as in the original.
+const INHERITED: [&str; 7] = [
+    "bridge.endpoints",
+    "block_time",
+    "anchor_every_blocks",
+    "confirm.timeout",
+    "credits.min_buffer",
+    "credits.target",
+    "credits.funding_token",
+];
+
 /// The content of the original's settings file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Original {
@@ -56,10 +69,53 @@ pub struct Original {
     /// The node's main address, since the chain has the usual one.
     pub gateway: SocketAddr,
     /// Settings of the file that have no effect here.
-    pub remarks: Vec<&'static str>,
+    pub remarks: Vec<String>,
+    /// Whether the file names the main address.
+    pub names_gateway: bool,
+    /// `logging.format`.
+    pub log_format: Option<String>,
+    /// `logging.output`.
+    pub log_output: Option<String>,
+    /// `signer.type`, which decides whether `config.private_key` is a key or names its source.
+    pub signer_type: Option<String>,
+    /// Whether the file asks for TLS without supplying a certificate.
+    pub lacks_certificate: bool,
+    /// `None` for the network `local`.
+    profile: Option<Profile>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Profile {
+    Path(PathBuf),
+    OfNetwork(String),
 }
 
 impl Original {
+    /// The file's keys, with their treatment.
+    pub fn settings() -> Vec<OriginalSetting> {
+        KEYS.iter().map(Key::setting).collect()
+    }
+
+    /// The profile of the network that `file` selects.
+    pub fn profile_file(&self, file: &Path) -> Option<PathBuf> {
+        match self.profile.as_ref()? {
+            Profile::Path(path) => Some(path.clone()),
+            Profile::OfNetwork(name) => Some(file.with_file_name("networks").join(format!("{name}.yaml"))),
+        }
+    }
+
+    /// Adds the settings of a network's profile that the file's tables lack.
+    pub fn inherit(tables: &mut Value, profile: &Value) {
+        for key in KEYS.iter().filter(|key| INHERITED.iter().any(|name| key.has(name))) {
+            let is_set = dotted_keys(tables).iter().any(|(name, _)| key.has(name));
+            if !is_set
+                && let Some((name, value)) = dotted_keys(profile).into_iter().find(|(name, _)| key.has(name))
+            {
+                tables[name] = value.clone();
+            }
+        }
+    }
+
     /// Reads the file's tables. `network` is the one that a flag or the environment names, and counts more than the file's.
     ///
     /// # Errors
@@ -89,10 +145,20 @@ impl Original {
             None => problems
                 .push(format!("unknown network `{network}`: expected mainnet, testnet, devnet or local")),
         }
+        problems.extend(draft.security.apply(&mut draft.config.server));
         if !problems.is_empty() {
             return Err(problems);
         }
+        let profile =
+            draft.profile_path.map_or_else(|| Profile::OfNetwork(network.to_owned()), Profile::Path);
         Ok(Self {
+            profile: (network != NETWORK_DEFAULT).then_some(profile),
+            lacks_certificate: draft.security.requires_tls
+                && draft.config.server.tls.certificate_file.is_none(),
+            names_gateway: draft.gateway.is_some(),
+            log_format: draft.log_format,
+            log_output: draft.log_output,
+            signer_type: draft.signer_type,
             config: draft.config,
             data: draft.data,
             is_in_memory: draft.backend.is_some_and(|backend| backend.eq_ignore_ascii_case("memory")),
@@ -170,6 +236,10 @@ fn apply(draft: &mut Draft, leaves: Vec<(String, &Value)>) -> Vec<String> {
             problems.push(format!("unknown setting `{name}`{near}"));
             continue;
         };
+        if let Some(reason) = KEYS[index].reason_for_ignoring() {
+            draft.remarks.push(format!("{name} has no effect: {reason}"));
+            continue;
+        }
         match given.iter().find(|(known, _)| *known == index) {
             Some((_, first)) if *first == name => problems.push(format!("`{name}` is set twice")),
             Some((_, first)) => {
@@ -193,6 +263,16 @@ fn complete(draft: &mut Draft, network: &str, endpoint: &str) {
         config.id = format!("accumen-{network}").parse().ok();
     }
     if config.bridge.endpoints.is_empty() {
+        config.bridge.endpoints = std::mem::take(&mut draft.client_endpoints);
+    }
+    if draft.disables_bridge || draft.mocks_network {
+        config.bridge.enable_bridge = false;
+    }
+    if draft.serves_metrics == Some(false) {
+        config.metrics_address = None;
+    }
+    config.execution.gas_limit = config.execution.gas_limit.min(draft.wasm_gas_limit.unwrap_or(u64::MAX));
+    if config.bridge.endpoints.is_empty() {
         config.bridge.endpoints = vec![Secret::new(endpoint)];
     }
     if config.bridge.enable_bridge && config.bridge.key_page.is_none() {
@@ -203,7 +283,7 @@ fn complete(draft: &mut Draft, network: &str, endpoint: &str) {
         let name = draft.reserved_label.take().or_else(|| NAMESPACE_DEFAULT.parse().ok());
         config.namespaces.extend(name.map(|name| ReservedNamespace { name, account: None }));
     } else if draft.reserved_label.is_some() {
-        draft.remarks.push("namespace.reserved_label has no effect: namespace.enforce is false");
+        draft.remarks.push("namespace.reserved_label has no effect: namespace.enforce is false".to_owned());
     }
     // Unless the file says otherwise, every valid transaction fits into a block.
     config.block_gas_max =

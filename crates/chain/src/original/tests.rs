@@ -175,3 +175,42 @@ fn the_tuning_profiles_are_the_runbooks() {
     assert_eq!((small.config.execution.workers, small.config.execution.memory_mib), (2, 16));
     assert_eq!((small.config.wasm.pages_max, small.config.pool.max_size), (8, 5_000));
 }
+
+#[test]
+fn every_key_has_a_note_and_one_row() {
+    let settings = Original::settings();
+    assert!(settings.iter().all(|setting| !setting.note.is_empty()));
+    for name in settings.iter().flat_map(|setting| &setting.names) {
+        assert_eq!(KEYS.iter().filter(|key| key.has(name)).count(), 1, "{name}");
+    }
+}
+
+#[test]
+fn the_security_section_protects_the_listeners() {
+    let found = read(
+        "{ security: { enableTls: true, certFile: a.pem, keyFile: b.pem, allowedOrigins: ['https://a.example'] }, \
+         api: { rate_limit: { enabled: true, requests_per_second: 5, burst: 9 } } }",
+    );
+    let found = found.unwrap();
+    let server = &found.config.server;
+    assert!(!found.lacks_certificate);
+    assert_eq!(server.tls.certificate_file, Some("a.pem".into()));
+    assert_eq!(json!(server.cors_origins), json!(["https://a.example"]));
+    assert_eq!([server.calls_per_sec, server.calls_burst], [5, 9]);
+    assert!(read("{ security: { enableTls: true } }").unwrap().lacks_certificate);
+    assert!(read("{ security: { requireAuth: true } }").unwrap_err()[0].contains("server.api_keys"));
+    assert!(read("{ security: { requireAuth: true }, server: { apiKeys: [k] } }").is_ok());
+}
+
+#[test]
+fn a_profile_supplies_what_the_file_lacks() {
+    let mut tables = json!({ "blockTime": "2s", "profiles": { "name": "testnet" } });
+    let profile =
+        json!({ "blockTime": "3s", "l0": { "static": { "endpoints": ["http://a/v3"] } }, "unsigned": true });
+    Original::inherit(&mut tables, &profile);
+    let found = Original::read(&tables, None).unwrap();
+    assert_eq!(found.config.block_time_ms, 2_000);
+    assert_eq!(found.config.bridge.endpoints, [Secret::new("http://a/v3")]);
+    assert!(!found.config.unsigned);
+    assert_eq!(found.profile_file(Path::new("config/a.yaml")), Some("config/networks/testnet.yaml".into()));
+}

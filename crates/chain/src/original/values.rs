@@ -59,6 +59,10 @@ pub(super) fn flag(value: &Value) -> Result<bool, Refused> {
     }
 }
 
+pub(super) fn some_flag(value: &Value) -> Result<Option<bool>, Refused> {
+    flag(value).map(Some)
+}
+
 /// A duration such as `500ms` or `1m30s`, in milliseconds.
 pub(super) fn millis(value: &Value) -> Result<u64, Refused> {
     let refuse = || format!("is {value}: expected a duration such as 500ms, 10s or 1m30s");

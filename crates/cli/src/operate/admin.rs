@@ -160,6 +160,7 @@ impl DatabaseArgs {
         if let Some(data) = &self.data {
             config.data = data.clone();
         }
+        config.apply_original_variables();
         // A person waits: one failed attempt is an answer, so do not retry for half a minute.
         config.store.startup_tries_max = 1;
         Ok(config)

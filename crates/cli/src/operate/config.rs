@@ -1,6 +1,7 @@
 //! `bowline config check|dump|env`: the settings that a node would run with, without running it.
 
-use bowline_node::{UNSERVED, environment};
+use bowline_node::{environment, original_variables};
+use bowline_part::Treatment;
 use clap::Subcommand;
 use serde_json::json;
 
@@ -23,7 +24,14 @@ pub(crate) enum Command {
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Check(settings) => {
-            let problems = settings.faults();
+            let (config, mut problems) = settings.check(context);
+            let mut warnings = config.adoption.warnings.clone();
+            // Service units run this command before each start, so it must not stop an existing installation either.
+            let unmet = if config.has_existing_installation() { &mut warnings } else { &mut problems };
+            unmet.extend(config.store.unmet_settings);
+            for warning in warnings.iter().filter(|_| !context.is_json()) {
+                output::talk(&format!("warning: {warning}"));
+            }
             let unread = unread_variables();
             for (name, nearest) in unread.iter().filter(|_| !context.is_json()) {
                 let nearest = nearest.as_ref().map(|nearest| format!("; did you mean {nearest}?"));
@@ -34,6 +42,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
                 let unread: Vec<&String> = unread.iter().map(|(name, _)| name).collect();
                 let found = json!({
                     "usable": problems.is_empty(), "problems": problems, "unread_variables": unread,
+                    "warnings": warnings,
                 });
                 output::line(&found.to_string())?;
             } else if problems.is_empty() {
@@ -55,19 +64,31 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Env if context.is_json() => {
             let served = environment().into_iter();
             let served = served.map(|(name, setting)| json!({ "name": name, "setting": setting }));
-            let listed = json!({ "served": served.collect::<Vec<_>>(), "not_served": UNSERVED });
+            let listed = json!({ "served": served.collect::<Vec<_>>(), "not_served": unserved() });
             output::line(&listed.to_string())?;
             Ok(Exit::Done)
         }
         Command::Env => {
             let served = environment().into_iter().map(|(name, setting)| [name, setting.to_owned()]);
-            let unserved = UNSERVED
-                .iter()
-                .map(|name| [(*name).to_owned(), "(not supported by this version)".to_owned()]);
+            let unserved = unserved().into_iter();
+            let unserved =
+                unserved.map(|name| [name.to_owned(), "(not supported by this version)".to_owned()]);
             output::table(["variable", "setting"], served.chain(unserved))?;
+            output::talk(
+                "docs/reference/generated/originals.md lists further variables of the replaced products",
+            );
             Ok(Exit::Done)
         }
     }
+}
+
+/// The original products' variables that are ignored or rejected.
+fn unserved() -> std::collections::BTreeSet<&'static str> {
+    let settings = original_variables().into_iter().flat_map(|table| table.settings);
+    let (honoured, others): (Vec<_>, Vec<_>) =
+        settings.partition(|setting| setting.treatment == Treatment::Honoured);
+    let is_honoured = |name: &&str| honoured.iter().any(|setting| setting.names.contains(name));
+    others.into_iter().flat_map(|setting| setting.names).filter(|name| !is_honoured(name)).collect()
 }
 
 /// The variables that begin like ours and that nothing reads, each with the nearest name that is read.

@@ -139,6 +139,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Outcome {
         return list(context);
     }
     options.database_url = options.database_url.or_else(|| Some(context.database_url()?.reveal().to_owned()));
+    options.database_url = options.database_url.or_else(|| database_from_parts(context));
     let checked = examine(context, &options).await?;
     let severity = |Checked { finding, .. }: &Checked| match finding.status {
         // The caller asked for this result, and an exit code of 0 would be taken for it.
@@ -156,6 +157,17 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Outcome {
         Status::Warn => Exit::No,
         Status::Fail => Exit::Usage,
     })
+}
+
+/// The database that `DB_HOST` and its companions select for the node of this data folder.
+fn database_from_parts(context: &Context) -> Option<String> {
+    // Away from a node's folder, these variables are probably another program's.
+    if !context.data().is_dir() {
+        return None;
+    }
+    let mut config = bowline_node::Config { data: context.data().to_owned(), ..Default::default() };
+    config.apply_original_variables();
+    Some(config.store.url?.reveal().to_owned())
 }
 
 fn list(context: &Context) -> Outcome {

@@ -42,6 +42,9 @@ const DAMAGED: &str =
 /// Why a store did not open.
 pub(super) fn store_refused(error: &StoreOpenError) -> Failure {
     let exit = if error.cause.retryable() { Exit::Unreachable } else { Exit::Usage };
+    if let Some(remedy) = &error.remedy {
+        return Failure::new(exit, error.to_string()).next(remedy.clone());
+    }
     let next = match &error.cause {
         StoreError::NewerSchema { .. } => "install the newer version",
         StoreError::NeedsMigration { .. } => "run `bowline migrate`; it does not create a backup",
@@ -83,7 +86,7 @@ mod tests {
         let io = |kind: ErrorKind| DataError::Io { path: "data".into(), cause: kind.into() };
         assert!(next(io(ErrorKind::PermissionDenied).into()).contains("the user that owns"));
         assert!(next(DataError::InUse("data".into()).into()).contains("stop the node"));
-        let open = |engine, cause| StoreOpenError { engine, cause };
+        let open = |engine, cause| StoreOpenError { engine, cause, remedy: None };
         let damaged = || StoreError::Unfit("its file is damaged".to_owned());
         assert!(next(open("SQLite", damaged()).into()).contains("backup restore"));
         let away = || StoreError::Unavailable("no".to_owned());

@@ -61,9 +61,9 @@ impl SettingsArgs {
         self.config.is_some()
     }
 
-    /// Everything that is wrong with the settings.
-    pub(crate) fn faults(&self) -> Vec<String> {
-        Config::faults(self.config.as_deref())
+    /// The usable settings, and everything that is wrong with the others.
+    pub(crate) fn check(&self, context: &Context) -> (Config, Vec<String>) {
+        Config::check(self.config.as_deref(), |config| complete(config, context))
     }
 
     /// The settings with the data folder that the flags name.
@@ -72,12 +72,18 @@ impl SettingsArgs {
             Failure::usage(error.located(self.config.as_deref()))
                 .next("`bowline config dump` shows every setting with its default")
         })?;
-        if let Some(data) = context.given_data() {
-            config.data = data.to_owned();
-        }
-        config.store.url = config.store.url.or_else(|| context.database_url().cloned());
+        complete(&mut config, context);
         Ok(config)
     }
+}
+
+/// Applies the global flags, and then the original products' variables, whose effect depends on the data folder.
+fn complete(config: &mut Config, context: &Context) {
+    if let Some(data) = context.given_data() {
+        config.data = data.to_owned();
+    }
+    config.store.url = config.store.url.take().or_else(|| context.database_url().cloned());
+    config.apply_original_variables();
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
@@ -169,12 +175,11 @@ async fn serve(
     #[cfg(not(feature = "agents"))]
     let program = installed_program();
     let style = config.log.format;
-    for name in Config::unserved() {
-        tracing::warn!(
-            component = "node",
-            name,
-            "Environment variable is set and not served by this version"
-        );
+    for remark in &config.adoption.warnings {
+        tracing::warn!(component = "node", remark, "Setting of a replaced product has no effect");
+    }
+    for problem in &config.store.unmet_settings {
+        tracing::error!(component = "node", problem, "Setting of a replaced product cannot be honoured");
     }
     for remark in Config::remarks() {
         tracing::warn!(component = "node", remark, "Environment variable is not read as it is written");

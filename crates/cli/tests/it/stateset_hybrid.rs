@@ -16,7 +16,7 @@ const KEYS: &str = "/api/v1/agents/keys";
 const SIGNATURE: &str = "/agent_signature_bundle/ml_dsa_65_signature";
 
 /// The vectors' registration and events, and an author with their stream and agent.
-fn vectors() -> (Value, Vec<Value>, Author) {
+pub(crate) fn vectors() -> (Value, Vec<Value>, Author) {
     let vectors: Value =
         serde_json::from_str(include_str!("../../../../clients/stateset-vectors.json")).unwrap();
     let text = |name: &str| vectors["events"][0][name].as_str().unwrap();

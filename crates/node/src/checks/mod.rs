@@ -8,6 +8,7 @@ mod processes;
 mod progress;
 mod records;
 mod rewinds;
+mod settings;
 
 use bowline_part::{CheckName, Look};
 use bowline_runtime::Checked;
@@ -19,6 +20,7 @@ pub fn names() -> Vec<CheckName> {
     let mut checks = bowline_part::names(processes::CHECKS);
     checks.extend(crate::parts().iter().flat_map(|part| part.checks()));
     checks.extend(bowline_part::names(keys::CHECKS));
+    checks.extend(bowline_part::names(settings::CHECKS));
     checks.extend(bowline_part::names(rewinds::CHECKS));
     checks.extend(bowline_part::names(progress::CHECKS));
     checks.extend(bowline_part::names(records::CHECKS));
@@ -32,6 +34,7 @@ pub async fn examine(look: &Look<'_>, is_deep: bool) -> Vec<Checked> {
         checked.extend(part.examine(look).await);
     }
     checked.extend(keys::examine(look).await);
+    checked.extend(settings::examine(look).await);
     checked.extend(rewinds::examine(look).await);
     checked.extend(progress::examine(look).await);
     checked.extend(records::examine(look, is_deep).await);

@@ -3,16 +3,21 @@
 //! The node has the roles of any other, on an embedded store in the data folder. A flag counts more than the environment, and that more
 //! than the file. What the original did not need, a follower finds out once and keeps.
 
+mod signer;
+
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use bowline_chain::{Account, LocalFollower, Mode, Original, sequencers_of};
+use bowline_part::{OriginalSetting, Treatment};
+use serde_json::Value;
 
 use super::environment::Process;
 use super::load::{Source, parse_expanded};
-use super::{Config, ConfigError};
+use super::originals::predates_adoption;
+use super::{Config, ConfigError, LogOutput, LogStyle, OriginalTable};
 
 /// The file in the data folder that keeps the keys of the sequencers, one a line, so that nobody else is believed later.
 const SEQUENCERS_FILE: &str = "chain-sequencers";
@@ -22,6 +27,10 @@ const NETWORK: &str = "ACCUMEN_NETWORK";
 
 /// The URL of the node that a follower follows, if the file names none.
 const SEQUENCER: &str = "ACCUMEN_SEQUENCER_RPC";
+
+/// Accumen's Compose file sets it, but Accumen does not read it.
+const ACCUMULATE_RPC: &str = "ACCUMEN_ACCUMULATE_RPC";
+const ACCUMULATE_RPC_NOTE: &str = "endpoints are set in `bridge.endpoints`";
 
 /// What the command line says of a chain's node. What is absent is as the file has it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,7 +51,7 @@ pub struct AccumenOverrides {
 #[derive(Debug)]
 pub struct AccumenRemarks {
     /// Settings that have another effect here.
-    pub settings: Vec<&'static str>,
+    pub settings: Vec<String>,
     /// Whether the node is to use a data folder that ends with it.
     pub is_temporary: bool,
 }
@@ -56,10 +65,16 @@ impl Config {
         file: &Path,
         flags: &AccumenOverrides,
     ) -> Result<(Self, AccumenRemarks), ConfigError> {
-        let tables = parse_expanded(file, &Process)?;
+        let mut tables = parse_expanded(file, &Process)?;
         let network = flags.network.clone().or_else(|| Process.get(NETWORK));
         let invalid = |problems| ConfigError::in_file(Some(file), problems);
         let mut original = Original::read(&tables, network.as_deref()).map_err(invalid)?;
+        let mut config = Self::load(None)?;
+        if let Some(profile) = original.profile_file(file).filter(|profile| profile.is_file()) {
+            let data = original.data.clone().unwrap_or_else(|| config.data.clone());
+            config.inherit_profile(&mut tables, &profile, &data)?;
+            original = Original::read(&tables, network.as_deref()).map_err(invalid)?;
+        }
         // A follower that is given no node to follow runs next to the sequencer of the same file.
         if flags.role == Some(Mode::Follower)
             && original.config.peers.is_empty()
@@ -67,8 +82,13 @@ impl Config {
         {
             original = Original::read_local_follower(&tables, network.as_deref()).map_err(invalid)?;
         }
-        let mut config = Self::load(None)?;
+        config.apply_log_settings(&original);
         config.chain = original.config;
+        signer::resolve(original.signer_type.as_deref(), &Process, &mut config)
+            .map_err(|problem| invalid(vec![problem]))?;
+        if !original.names_gateway {
+            config.adoption.optional_port = Some(original.gateway.port());
+        }
         config.data = original.data.unwrap_or(config.data);
         (config.api.host, config.api.port) = (original.gateway.ip(), original.gateway.port());
         let of_file = original.log_level.filter(|_| Process.get("RUST_LOG").is_none());
@@ -100,6 +120,13 @@ impl Config {
             config.chain.local_follower = local_follower(&follower);
         }
         let mut remarks = AccumenRemarks { settings: original.remarks, is_temporary: false };
+        if original.lacks_certificate {
+            config.require_loopback().map_err(|problem| invalid(vec![problem]))?;
+            remarks.settings.push("security.enable_tls has no certificate, so only loopback addresses are allowed, and they use plain HTTP".to_owned());
+        }
+        if Process.get(ACCUMULATE_RPC).is_some() {
+            remarks.settings.push(format!("{ACCUMULATE_RPC} has no effect: {ACCUMULATE_RPC_NOTE}"));
+        }
         if original.is_in_memory {
             let is_empty = match std::fs::read_dir(&config.data) {
                 Ok(mut entries) => entries.next().is_none(),
@@ -107,18 +134,71 @@ impl Config {
             };
             // The runbook creates the production settings by copying this file, and those must keep their data.
             if file.file_name().is_none_or(|name| name != "local.yaml") {
-                remarks
-                    .settings
-                    .push("storage.backend `memory` applies only in local.yaml; the state is stored on disk");
+                remarks.settings.push(
+                    "storage.backend `memory` applies only in local.yaml; the state is stored on disk"
+                        .to_owned(),
+                );
             } else if is_empty {
                 remarks.is_temporary = true;
             } else {
-                remarks
-                    .settings
-                    .push("storage.backend is `memory`, but storage.path has data, which is used and kept");
+                remarks.settings.push(
+                    "storage.backend is `memory`, but storage.path has data, which is used and kept"
+                        .to_owned(),
+                );
             }
         }
         Ok((config, remarks))
+    }
+
+    /// A profile can name another Accumulate endpoint, so an installation that ran without it does not get it.
+    fn inherit_profile(
+        &mut self,
+        tables: &mut Value,
+        profile: &Path,
+        data: &Path,
+    ) -> Result<(), ConfigError> {
+        if predates_adoption(data) {
+            let profile = profile.display();
+            self.adoption.warnings.push(format!(
+                "{profile} is not read by this existing installation: copy its settings into the main file"
+            ));
+            return Ok(());
+        }
+        Original::inherit(tables, &parse_expanded(profile, &Process)?);
+        self.adoption.needs_marker = true;
+        Ok(())
+    }
+
+    fn apply_log_settings(&mut self, original: &Original) {
+        match original.log_format.as_deref().filter(|_| Process.get("LOG_FORMAT").is_none()) {
+            Some("json") => self.log.format = LogStyle::Json,
+            Some("text") | None => {}
+            Some(other) => self
+                .adoption
+                .warnings
+                .push(format!("logging.format `{other}` is ignored: expected text or json")),
+        }
+        match original.log_output.as_deref().filter(|_| Process.get("BOWLINE_LOG_OUTPUT").is_none()) {
+            Some("stdout") => self.log.output = LogOutput::Stdout,
+            Some("stderr") | None => {}
+            Some(other) => self
+                .adoption
+                .warnings
+                .push(format!("logging.output `{other}` is ignored: expected stdout or stderr")),
+        }
+    }
+
+    /// Without a certificate, the demand for TLS is met only if no traffic leaves the machine.
+    fn require_loopback(&self) -> Result<(), String> {
+        let chain = &self.chain;
+        let listeners = [chain.rpc_address, chain.api_address, chain.metrics_address, chain.health_address];
+        let mut hosts = listeners.into_iter().flatten().map(|address| address.ip()).chain([self.api.host]);
+        match hosts.find(|host| !host.is_loopback()) {
+            Some(host) => Err(format!(
+                "`security.enable_tls` is true and a listener uses {host}: set `security.cert_file` and `security.key_file`"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Names the sequencers of a follower whose settings do not: those that the data folder knows, or else those whose blocks its peers
@@ -149,6 +229,18 @@ impl Config {
         };
         Ok(())
     }
+}
+
+pub(super) fn table() -> OriginalTable {
+    let variable =
+        |name, treatment, note: &str| OriginalSetting { names: vec![name], treatment, note: note.to_owned() };
+    let mut settings = Original::settings();
+    settings.extend([
+        variable(NETWORK, Treatment::Honoured, "overrides `network.name`"),
+        variable(SEQUENCER, Treatment::Honoured, "sets `chain.peers` for a follower whose file has none"),
+        variable(ACCUMULATE_RPC, Treatment::Ignored, ACCUMULATE_RPC_NOTE),
+    ]);
+    OriginalTable { product: "Accumen", settings }
 }
 
 /// `None` if the file has no `local_follower` section, and so no peers for it.
@@ -203,6 +295,14 @@ mod tests {
         assert!(odd.contains("`a`") && odd.contains("did you mean `block_time`?"), "{odd}");
         let rpc = AccumenOverrides { rpc: Some("8666".to_owned()), ..AccumenOverrides::default() };
         assert!(load("", &rpc).unwrap_err().starts_with("--rpc"));
+    }
+
+    #[test]
+    fn tls_without_a_certificate_stays_on_loopback() {
+        let text = "{ security: { enableTls: true } }";
+        assert!(load(text, &AccumenOverrides::default()).is_ok());
+        let exposed = AccumenOverrides { rpc: Some(":8666".to_owned()), ..AccumenOverrides::default() };
+        assert!(load(text, &exposed).unwrap_err().contains("security.cert_file"));
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
 //! The environment names and the settings that they stand for: the one table.
-//! No other file of the workspace reads the environment of a node.
+//! The variables of the products that Bowline replaces are in [`super::originals`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -168,10 +168,6 @@ pub fn environment() -> Vec<(String, &'static str)> {
 /// The setting that chains' well-known variables stand for.
 #[cfg(feature = "triggers")]
 const CHAINS: &str = "indexer.chains";
-
-/// Names that operators of the original sequencer set and that this version does not serve. A node that finds
-/// one says so in its log when it starts.
-pub const UNSERVED: &[&str] = &["READ_DATABASE_URL", "GRPC_PORT", "PAYLOAD_ENCRYPTION_MODE"];
 
 /// The variables of this process that begin like ours and that neither a node nor a command reads, each with the nearest name
 /// that is read. `of_commands` are those that the command line reads.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bowline_files::{Document, OtherBraces, expand_variables};
 use serde_json::{Map, Value};
 
-use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, environment, is_for_us, remarks};
+use super::environment::{ENVIRONMENT, Process, cleaned, environment, is_for_us, remarks};
 use super::{Config, LogStyle};
 use crate::optional::refusal_of_setting;
 
@@ -142,27 +142,25 @@ impl Config {
         }
     }
 
-    /// The names of the original sequencer that are set and not served.
-    pub fn unserved() -> Vec<&'static str> {
-        UNSERVED.iter().copied().filter(|name| Cleaned(&Process).get(name).is_some()).collect()
-    }
-
     /// Warnings about the variables of this process, for the log, without values.
     pub fn remarks() -> Vec<String> {
         remarks(&Process).into_iter().chain(super::aws::profile_warning(&Process)).collect()
     }
 
-    /// Everything that is wrong with the settings of a file and the environment; empty if a node can run with them.
-    pub fn faults(file: Option<&Path>) -> Vec<String> {
-        let (usable, faults) = Self::examine(file, &Process);
+    /// The usable settings of a file and the environment, and everything that is wrong with the others. `complete` applies what
+    /// follows the environment, such as flags.
+    pub fn check(file: Option<&Path>, complete: impl FnOnce(&mut Self)) -> (Self, Vec<String>) {
+        let (mut usable, faults) = Self::examine(file, &Process);
+        complete(&mut usable);
         let faults = faults.into_iter().flat_map(|fault| match fault {
             ConfigError::Problems(problems) => problems,
             fault => vec![fault.located(file)],
         });
-        faults.chain(usable.problems()).collect()
+        let faults = faults.chain(usable.problems()).collect();
+        (usable, faults)
     }
 
-    fn load_from(file: Option<&Path>, source: &dyn Source) -> Result<Self, ConfigError> {
+    pub(super) fn load_from(file: Option<&Path>, source: &dyn Source) -> Result<Self, ConfigError> {
         let (config, mut faults) = Self::examine(file, source);
         match (faults.pop(), faults.is_empty()) {
             (None, _) => Ok(config),

@@ -12,6 +12,7 @@ mod caxton;
 mod environment;
 mod load;
 mod numbers;
+mod originals;
 mod roles;
 mod shown;
 #[cfg(feature = "casper")]
@@ -31,8 +32,9 @@ pub use self::backup::BackupConfig;
 #[cfg(feature = "agents")]
 pub use self::caxton::{CaxtonOverrides, Drift, expand_variables, read_tables};
 pub(crate) use self::environment::sends_checksums;
-pub use self::environment::{EnvironmentName, UNSERVED, environment, unread_variables};
+pub use self::environment::{EnvironmentName, environment, unread_variables};
 pub use self::load::ConfigError;
+pub use self::originals::{Adoption, OriginalTable, original_tables, original_variables};
 pub use self::roles::Roles;
 pub(crate) use self::roles::application_names;
 
@@ -100,6 +102,9 @@ pub struct Config {
     pub backup: BackupConfig,
     /// Maximum seconds to wait for in-flight requests at shutdown.
     pub drain_secs_max: u64,
+    /// What the settings of an original product mean for the start. Not a setting.
+    #[serde(skip)]
+    pub adoption: Adoption,
 }
 
 impl Default for Config {
@@ -140,6 +145,7 @@ impl Default for Config {
             checkpoints: bowline_checkpoints::Config::default(),
             backup: BackupConfig::default(),
             drain_secs_max: 25,
+            adoption: Adoption::default(),
         }
     }
 }
@@ -168,6 +174,9 @@ pub struct StoreConfig {
     pub startup_tries_max: u32,
     /// Seconds between connection attempts.
     pub startup_retry_secs: u64,
+    /// Settings of an original product that cannot be honoured, each with the reason. While there are any, no new store is created.
+    #[serde(skip)]
+    pub unmet_settings: Vec<String>,
 }
 
 impl Default for StoreConfig {
@@ -183,6 +192,7 @@ impl Default for StoreConfig {
             migrate_on_startup: true,
             startup_tries_max: 10,
             startup_retry_secs: 3,
+            unmet_settings: Vec::new(),
         }
     }
 }
@@ -337,7 +347,7 @@ impl Config {
         if self.line.bulky_share_percent > 100 {
             problems.push("line.bulky_share_percent must be 1 to 100".to_owned());
         }
-        if self.store.url.is_none() && !self.roles.has_entrance() {
+        if self.store.url.is_none() && !self.roles.has_entrance() && self.roles != Roles::NONE {
             problems.push(format!(
                 "roles is `{}`, but store.url (DATABASE_URL) is not set: a process with these roles must share a \
                  PostgreSQL database with the other processes",

@@ -15,6 +15,11 @@ impl Config {
     pub(crate) fn shown(&self) -> Map<String, Value> {
         let Ok(Value::Object(mut settings)) = serde_json::to_value(self) else { return Map::new() };
         settings.values_mut().for_each(hide);
+        if let Some(Value::Object(store)) = settings.get_mut("store")
+            && !self.store.unmet_settings.is_empty()
+        {
+            store.insert("unmet_settings".to_owned(), self.store.unmet_settings.clone().into());
+        }
         settings
     }
 }

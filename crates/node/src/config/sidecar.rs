@@ -7,11 +7,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use bowline_casper::{Original, Postgres};
+use bowline_part::{OriginalSetting, Treatment};
 use bowline_types::Secret;
 
-use super::environment::Process;
+use super::environment::{Process, cleaned};
 use super::load::{Source, parse_expanded};
-use super::{Config, ConfigError, Roles};
+use super::originals::has_run;
+use super::{Config, ConfigError, OriginalTable, Roles};
+use crate::data::DataFolder;
 use crate::process::ProcessMetrics;
 
 /// Time between updates of an RPC-only sidecar's process metrics.
@@ -35,14 +38,52 @@ impl Config {
         let mut config = Self::load(None)?;
         config.casper = original.config;
         config.data = original.storage_folder.unwrap_or(config.data);
-        if let Some(postgres) = original.postgres {
+        let mut remarks = original.remarks;
+        // An RPC-only sidecar has no store that would tell a new installation from an existing one.
+        let unmet = if config.casper.is_rpc_only() { &mut remarks } else { &mut config.store.unmet_settings };
+        unmet.extend(original.rejected);
+        let mut postgres = original.postgres;
+        // Earlier releases ignored these two forms, and put the store here.
+        let embedded = DataFolder::database_in(&config.data);
+        let keeps = |key: &str| {
+            format!(
+                "{key}: this installation keeps its data in {}; remove the key, or move the data",
+                embedded.display()
+            )
+        };
+        if let Some(path) = original.storage_path {
+            if (embedded.exists() || has_run(&config.data)) && !has_run(&path) {
+                config.store.unmet_settings.push(keeps("storage.storage_path"));
+            } else {
+                config.data = path;
+            }
+        }
+        if postgres.take_if(|postgres| postgres.enabled.is_none() && embedded.exists()).is_some() {
+            config.store.unmet_settings.push(keeps("storage.postgresql_config"));
+        }
+        if let Some(file) = original.sqlite_file.map(|name| config.data.join(name))
+            && file.is_file()
+            && file != DataFolder::database_in(&config.data)
+        {
+            let command = format!(
+                "bowline import --from casper-sidecar {} --data {}",
+                file.display(),
+                config.data.display()
+            );
+            remarks.push(format!("the original sidecar's database is not served; while this one is stopped, `{command}` imports it"));
+        }
+        let is_set = |name| Process.get(name).is_some_and(|text| cleaned(name, &text).is_some());
+        if !is_set("PORT") && !is_set("SERVER_PORT") {
+            config.adoption.optional_port = Some(config.api.port);
+        }
+        if let Some(postgres) = postgres {
             config.store.connections_max = number("MAX_CONNECTIONS", postgres.max_connections_in_pool)?
                 .unwrap_or(config.store.connections_max);
             config.store.url = Some(url(postgres)?);
         }
         config.roles =
             Roles::parse(["gateway", "sidecar"]).map_err(|problem| ConfigError::Problems(vec![problem]))?;
-        Ok((config, original.remarks))
+        Ok((config, remarks))
     }
 
     /// Serves only the sidecar's JSON-RPC, without a store or the main address, until `stop` resolves.
@@ -86,6 +127,23 @@ impl Config {
         self.casper.network = Some(name);
         Ok(())
     }
+}
+
+pub(super) fn table() -> OriginalTable {
+    let mut settings = Original::settings();
+    settings.push(OriginalSetting {
+        names: vec![
+            "SIDECAR_POSTGRES_HOST",
+            "SIDECAR_POSTGRES_PORT",
+            "SIDECAR_POSTGRES_DATABASE_NAME",
+            "SIDECAR_POSTGRES_USERNAME",
+            "SIDECAR_POSTGRES_PASSWORD",
+            "SIDECAR_POSTGRES_MAX_CONNECTIONS",
+        ],
+        treatment: Treatment::Honoured,
+        note: "override `storage.postgresql_config`".to_owned(),
+    });
+    OriginalTable { product: "Casper sidecar", settings }
 }
 
 /// A variable `SIDECAR_POSTGRES_…`, or else what the file says.

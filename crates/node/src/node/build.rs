@@ -53,6 +53,7 @@ impl Node {
         let traces = TraceExporter::new(&config.log, config.roles.to_string())
             .map_err(|problem| ConfigError::Problems(vec![problem]))?;
         crate::process::raise_open_files_limit();
+        config.avoid_taken_port();
         refuse_taken_address(&config)?;
         let data = data_folder(&config)?;
         let process = ProcessMetrics::start(config.data.clone());
@@ -67,6 +68,7 @@ impl Node {
             bowline_store::archive::attach(&store.engine(), files);
         }
         warn_of_lost_store(&data, &applied);
+        config.record_adoption(&data)?;
         // This comes before any part opens its files.
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());

@@ -1,4 +1,5 @@
 //! `docs/reference/generated/settings.md` has a row for each setting: its default, its variables, and the comment beside it in the code.
+//! `originals.md` beside it has the tables by which the settings of the replaced products are read.
 //!
 //! The text before the first table is written by hand. With `BOWLINE_WRITE_SETTINGS=1` the test writes the page instead of
 //! comparing it.
@@ -6,7 +7,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use bowline_node::{Config, environment};
+use bowline_node::{Config, environment, original_tables};
+use bowline_part::Treatment;
 use serde_json::{Map, Value};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -209,4 +211,28 @@ fn the_page_of_settings_is_what_the_code_says() {
     }
     let old = page.lines().zip(present.lines()).find(|(now, before)| now != before);
     assert!(page == present, "run this test with BOWLINE_WRITE_SETTINGS=1; the first difference: {old:#?}");
+}
+
+#[test]
+fn the_page_of_original_settings_matches_the_tables() {
+    let path = format!("{ROOT}/docs/reference/generated/originals.md");
+    let present = fs::read_to_string(&path).unwrap();
+    let mut page = present.split("\n## ").next().unwrap().to_owned();
+    for table in original_tables() {
+        page.push_str(&format!("\n## {}\n\n| setting | treatment | |\n|---|---|---|\n", table.product));
+        for setting in table.settings {
+            let names: Vec<String> = setting.names.iter().map(|name| format!("`{name}`")).collect();
+            let treatment = match setting.treatment {
+                Treatment::Honoured => "honoured",
+                Treatment::Ignored => "ignored",
+                Treatment::Rejected => "**rejected**",
+            };
+            page.push_str(&format!("| {} | {treatment} | {} |\n", names.join(", "), setting.note));
+        }
+    }
+    if std::env::var_os("BOWLINE_WRITE_SETTINGS").is_some() {
+        fs::write(&path, page).unwrap();
+        return;
+    }
+    assert!(page == present, "run this test with BOWLINE_WRITE_SETTINGS=1");
 }

@@ -1,0 +1,158 @@
+//! The original sidecar's settings files: both versions, their limits, and values that come from variables.
+//!
+//! Whether a sidecar starts with them is tested with the command line.
+
+use serde_json::json;
+
+use super::*;
+
+#[test]
+fn a_file_with_host_names_and_few_keys_is_enough() {
+    let read = Original::read(json!({
+        "rpc_server": {
+            "main_server": { "enable_server": true, "ip_address": "0.0.0.0", "port": 7777, "qps_limt": 5 },
+            "node_client": { "ip_address": "casper-node", "port": 28101 },
+        },
+        "sse_server": { "connections": [{ "ip_address": "casper-node", "sse_port": 18101, "rest_port": 14101 }] },
+        "storage": { "storage_folder": "/data/sidecar", "sqlite_config": { "file_name": "x.db3" } },
+        "rest_api_server": { "enable_server": true, "port": 18888 },
+        "admin_api_server": { "enable_server": false },
+    }));
+    let Original { config, storage_folder, postgres, remarks, .. } = read.unwrap();
+    assert_eq!((config.nodes.len(), config.nodes[0].host.as_str()), (1, "casper-node"));
+    assert_eq!(config.rpc_address, Some("0.0.0.0:7777".parse().unwrap()));
+    assert_eq!(config.sse_address, Some("0.0.0.0:19999".parse().unwrap()));
+    assert_eq!((config.admin_address, config.speculative_address, config.network), (None, None, None));
+    assert_eq!((storage_folder, postgres), (Some("/data/sidecar".into()), None));
+    let [unknown] = &remarks[..] else { panic!("{remarks:?}") };
+    assert!(unknown.starts_with("rpc_server.main_server.qps_limt is an unknown key"), "{unknown}");
+}
+
+/// Host and ports of the nodes in such a file.
+fn nodes_of(tables: Value) -> Vec<(String, [u16; 3])> {
+    let Original { config, remarks, .. } = Original::read(tables).unwrap();
+    assert!(remarks.iter().all(|remark| !remark.contains("unknown key")), "{remarks:?}");
+    let ports = |node: &NodeConfig| [node.sse_port, node.rest_port, node.binary_port];
+    config.nodes.iter().map(|node| (node.host.clone(), ports(node))).collect()
+}
+
+#[test]
+fn the_originals_own_files_name_the_nodes_that_are_there() {
+    let local = |ports: [u16; 3]| (LOCAL.to_owned(), ports);
+    // Of an installed node that only serves JSON-RPC.
+    let installed = json!({
+        "rpc_server": {
+            "main_server": { "enable_server": true, "ip_address": "0.0.0.0", "port": 7777 },
+            "node_client": {
+                "ip_address": "127.0.0.1", "port": 7779, "request_limit": 3,
+                "exponential_backoff": { "initial_delay_ms": 1000, "coefficient": 2 },
+            },
+        },
+    });
+    assert_eq!(nodes_of(installed), [local([9_999, 8_888, 7_779])]);
+    // Of a test network on one machine.
+    let connection =
+        |port: u16| json!({ "ip_address": "127.0.0.1", "sse_port": port, "rest_port": port - 4_000 });
+    let network = json!({
+        "rpc_server": { "node_client": { "ip_address": "0.0.0.0", "port": 28_102 } },
+        "sse_server": { "connections": [connection(18_101), connection(18_102)] },
+    });
+    let nodes = [local([18_102, 14_102, 28_102]), local([18_101, 14_101, 28_101])];
+    assert_eq!(nodes_of(network), nodes);
+    // Without JSON-RPC no other node is followed than those that are named.
+    let events =
+        json!({ "sse_server": { "connections": [{ "ip_address": "168.254.51.1", "sse_port": 9999 }] } });
+    assert_eq!(nodes_of(events), [("168.254.51.1".to_owned(), [9_999, 8_888, 7_779])]);
+}
+
+#[test]
+fn a_variables_text_may_be_a_number_or_a_switch() {
+    let read = Original::read(json!({
+        "rest_api_server": { "enable_server": "true", "port": "18000", "max_requests_per_second": "7" },
+        "admin_api_server": { "enable_server": "false" },
+        "storage": { "postgresql_config": { "enabled": "true", "port": "5433", "database_password": "12345" } },
+    }));
+    let Original { config, postgres, .. } = read.unwrap();
+    assert_eq!(config.rest_address, Some("0.0.0.0:18000".parse().unwrap()));
+    assert_eq!((config.requests_per_sec, config.admin_address), (7, None));
+    assert_eq!(postgres.and_then(|postgres| postgres.port), Some(5_433));
+    assert!(Original::read(json!({ "rest_api_server": { "enable_server": "yes" } })).is_err());
+}
+
+#[test]
+fn the_limits_of_the_file_are_ours() {
+    let read = Original::read(json!({
+        "rpc_server": {
+            "main_server": { "qps_limit": 7, "cors_origin": "https://app.example" },
+            "node_client": { "max_message_size_bytes": 8_388_608 },
+        },
+        "sse_server": {
+            "connections": [{ "no_message_timeout_in_seconds": 90 }],
+            "event_stream_server": { "max_concurrent_subscribers": 30 },
+        },
+        "rest_api_server": { "max_concurrent_requests": 50, "max_requests_per_second": 40 },
+        // Of one reader of metrics.
+        "admin_api_server": { "max_concurrent_requests": 1, "max_requests_per_second": 1 },
+    }));
+    let config = read.unwrap().config;
+    assert_eq!((config.rpc_calls_per_sec, config.requests_per_sec, config.subscribers_max), (7, 40, 30));
+    assert_eq!((config.port_message_mib_max, config.silence_secs_max), (8, 90));
+    assert_eq!(json!(config.rpc_cors_origins), json!(["https://app.example"]));
+    // An empty text is the original's word for no origin.
+    let closed = Original::read(json!({ "rpc_server": { "main_server": { "cors_origin": "" } } }));
+    assert_eq!(closed.unwrap().config.rpc_cors_origins, CrossOrigins::default());
+}
+
+#[test]
+fn speculative_execution_keeps_its_own_limits() {
+    let read = Original::read(json!({ "rpc_server": {
+        "main_server": { "cors_origin": "*", "max_body_bytes": 1000 },
+        "speculative_exec_server": { "qps_limit": 1, "cors_origin": "", "max_body_bytes": 500 },
+    } }));
+    let config = read.unwrap().config;
+    assert_eq!(config.rpc_body_bytes_max, 1_000);
+    assert_eq!(config.speculative_calls_per_sec, Some(1));
+    assert_eq!(config.speculative_cors_origins, Some(CrossOrigins::default()));
+    assert_eq!(config.speculative_body_bytes_max, Some(500));
+}
+
+#[test]
+fn a_version_1_file_is_read() {
+    let read = Original::read(json!({
+        "connections": [{ "ip_address": "10.0.0.1", "sse_port": 9999, "max_attempts": 3 }],
+        "storage": { "storage_path": "events", "postgresql_config": { "host": "db" } },
+        "rest_server": { "port": 1 },
+        "event_stream_server": { "port": 2 },
+    }));
+    let read = read.unwrap();
+    assert_eq!(read.config.nodes[0].host, "10.0.0.1");
+    assert_eq!(read.config.rest_address.unwrap().port(), 1);
+    assert_eq!(read.config.sse_address.unwrap().port(), 2);
+    assert_eq!(read.storage_path, Some("events".into()));
+    assert_eq!(read.postgres.unwrap().host.as_deref(), Some("db"));
+    let [ignored] = &read.remarks[..] else { panic!("{:?}", read.remarks) };
+    assert!(ignored.starts_with("sse_server.connections.max_attempts has no effect"), "{ignored}");
+}
+
+#[test]
+fn a_value_of_another_type_is_named_by_its_place() {
+    let error = Original::read(json!({ "rest_api_server": { "port": "many" } })).unwrap_err();
+    assert_eq!(error.path().to_string(), "rest_api_server.port");
+}
+
+#[test]
+fn a_limit_per_period_applies_and_one_per_method_is_rejected() {
+    let read = Original::read(json!({ "rpc_server": { "main_server": {
+        "qps_limit": 100,
+        "default_limit_requests": 600,
+        "default_limit_period": "1m",
+        "limits": { "account_put_deploy": { "requests": 1 } },
+    } } }));
+    let read = read.unwrap();
+    assert_eq!(read.config.rpc_calls_per_sec, 10);
+    assert!(
+        read.rejected[0].starts_with("rpc_server.main_server.limits.account_put_deploy"),
+        "{:?}",
+        read.rejected
+    );
+}

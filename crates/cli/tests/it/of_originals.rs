@@ -1,0 +1,33 @@
+//! The tests of switching from the replaced products: their settings, and the Casper sidecar's history.
+//!
+//! They are in a list of their own; `main.rs` has those of all other subjects.
+
+on_both! {
+    original_settings {
+        only_a_new_installation_rejects_a_setting,
+    }
+    import_sidecar {
+        imported_events_are_served_as_before,
+        damaged_rows_are_named_until_they_are_repaired,
+    }
+}
+
+tests! { Sqlite:
+    original_settings {
+        each_cors_variable_opens_the_api,
+        cewces_port_serves_approvals_with_its_rate_limit,
+        the_sidecar_does_not_need_the_default_port,
+        the_hybrid_profile_rejects_classical_events_and_keys,
+    }
+}
+
+mod on_a_server {
+    mod postgres {
+        tests! { Postgres:
+            original_settings {
+                database_parts_select_the_store,
+                an_originals_database_is_named_and_left_alone,
+            }
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The `original_settings` check: every setting of an original product that the node was given is in effect.
+//!
+//! A new installation rejects such a setting, but an existing one starts. The check asks the node, because the doctor may run with
+//! another environment.
+
+use bowline_part::Look;
+use bowline_runtime::{Check, Checked, Fact, Finding};
+
+pub(super) const CHECKS: &[Check<Fact<Vec<String>>>] = &[Check {
+    name: "original_settings",
+    about: "the settings of a replaced product are honoured",
+    judge: evaluate,
+}];
+
+pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    if !look.wants_any(CHECKS) {
+        return Vec::new();
+    }
+    let response = look.answers.node(&["health", "settings"]).await;
+    let unmet = response.map(|json| {
+        let listed = json["settings"]["store"]["unmet_settings"].as_array().into_iter().flatten();
+        listed.filter_map(|text| text.as_str().map(str::to_owned)).collect()
+    });
+    bowline_part::run(CHECKS, &unmet, look)
+}
+
+fn evaluate(unmet: &Fact<Vec<String>>) -> Finding {
+    match unmet {
+        Ok(unmet) if unmet.is_empty() => Finding::ok("no setting of a replaced product is rejected"),
+        Ok(unmet) => Finding::fail(
+            unmet.join("; "),
+            "correct these settings and restart the node; `bowline config check` lists them",
+        ),
+        Err(reason) => Finding::skipped(reason),
+    }
+}

@@ -1,0 +1,72 @@
+//! Tells a new installation from one that an earlier release created.
+//!
+//! Some settings of the original products move a listener or select another network, and earlier releases ignored them. They apply
+//! only to a data folder whose first node applied them too, which a marker file records.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+
+use crate::config::{Config, Roles};
+use crate::data::{ADMIN_FILE, DataError, DataFolder, write_once};
+
+const MARKER_FILE: &str = "original-settings";
+
+/// What the settings of an original product mean for a start, beyond the values that they set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Adoption {
+    /// The settings that have no effect, each with the reason.
+    pub warnings: Vec<String>,
+    /// Whether a setting was applied that only new installations get.
+    pub(crate) needs_marker: bool,
+    /// The main address's port if it is only a default, which the product's users have no reason to keep free.
+    pub(crate) optional_port: Option<u16>,
+}
+
+impl Config {
+    /// Whether the data folder shows an existing installation. A PostgreSQL store may exist although it does not.
+    pub fn has_existing_installation(&self) -> bool {
+        match self.store.url {
+            Some(_) => has_run(&self.data),
+            None => DataFolder::database_in(&self.data).exists(),
+        }
+    }
+
+    /// Selects a free port for the main address if its default port is optional and taken.
+    pub(crate) fn avoid_taken_port(&mut self) {
+        if self.adoption.optional_port != Some(self.api.port) {
+            return;
+        }
+        let address = SocketAddr::new(self.api.host, self.api.port);
+        if TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+            tracing::warn!(
+                component = "node",
+                %address,
+                "The default main address is taken, so a free port is used; pass it to commands with --url"
+            );
+            self.api.port = 0;
+        }
+    }
+
+    /// Must precede the files by which [`has_run`] recognizes an installation.
+    pub(crate) fn record_adoption(&self, data: &DataFolder) -> Result<(), DataError> {
+        let path = data.path().join(MARKER_FILE);
+        // An import may run without the product's settings, which the first real start must still apply.
+        let is_first_import = self.roles == Roles::NONE && !has_run(data.path());
+        if !(self.adoption.needs_marker || is_first_import) || path.exists() {
+            return Ok(());
+        }
+        write_once(&path, "This installation applies all settings of the product that it replaces.")
+    }
+}
+
+/// Whether a node has run in the folder without the settings that only new installations get.
+#[cfg(any(feature = "approvals", feature = "chain"))]
+pub(in crate::config) fn predates_adoption(data: &Path) -> bool {
+    has_run(data) && !data.join(MARKER_FILE).exists()
+}
+
+/// Commands such as `migrate` create neither of these.
+pub(in crate::config) fn has_run(data: &Path) -> bool {
+    data.join(ADMIN_FILE).exists() || data.join(crate::continuity::FOLDER).exists()
+}

@@ -1,0 +1,92 @@
+//! The environment variables of the products that Bowline replaces, applied from one table per product.
+//!
+//! Earlier releases ignored most of these variables, so none of them may stop an existing installation. A value that cannot be
+//! honoured is therefore no [`super::ConfigError`]: it goes into `store.unmet_settings`, which prevents the creation of a store and
+//! fails a `doctor` check. A variable never overrides one of Bowline's own settings.
+
+#[cfg(feature = "approvals")]
+mod cewce;
+mod database;
+mod erc8004;
+mod installation;
+mod stateset;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use bowline_http::AuthMode;
+use bowline_part::OriginalSetting;
+
+pub use self::installation::Adoption;
+#[cfg(feature = "casper")]
+pub(super) use self::installation::has_run;
+#[cfg(feature = "chain")]
+pub(super) use self::installation::predates_adoption;
+use self::table::{Outcome, Product, Reading, Variables};
+use super::Config;
+
+const PRODUCTS: &[Product] = &[
+    stateset::PRODUCT,
+    erc8004::PRODUCT,
+    #[cfg(feature = "approvals")]
+    cewce::PRODUCT,
+];
+
+/// The settings of one product.
+#[derive(Debug, Clone)]
+pub struct OriginalTable {
+    /// The product's name.
+    pub product: &'static str,
+    /// Its keys and variables.
+    pub settings: Vec<OriginalSetting>,
+}
+
+/// The tables of the products that are configured by environment variables alone.
+pub fn original_variables() -> Vec<OriginalTable> {
+    let table = |product: &Product| OriginalTable { product: product.name, settings: product.settings() };
+    PRODUCTS.iter().map(table).collect()
+}
+
+/// The tables of all products that this binary replaces, except Caxton.
+pub fn original_tables() -> Vec<OriginalTable> {
+    let files = [
+        #[cfg(feature = "casper")]
+        super::sidecar::table(),
+        #[cfg(feature = "chain")]
+        super::accumen::table(),
+    ];
+    original_variables().into_iter().chain(files).collect()
+}
+
+impl Config {
+    /// Applies the products' variables. The data folder and `store.url` must already have their final values.
+    pub fn apply_original_variables(&mut self) {
+        self.apply_variables(&Variables::of_process());
+    }
+
+    fn apply_variables(&mut self, variables: &Variables) {
+        for product in PRODUCTS {
+            product.apply(variables, self);
+        }
+    }
+}
+
+/// The rule of each product's variable for CORS.
+fn cors_origins(reading: &Reading<'_>, config: &mut Config) -> Outcome {
+    let origins = parse(reading.value)?;
+    if !config.api.cors_origins.is_empty() && config.api.cors_origins != origins {
+        return Ok(Some("is ignored because api.cors_origins is already set".to_owned()));
+    }
+    if config.api.auth.mode == AuthMode::Disabled && reading.value.contains('*') {
+        return Err(
+            "`*` would open an API without authentication to every website; list the origins".to_owned()
+        );
+    }
+    config.api.cors_origins = origins;
+    Ok(None)
+}
+
+/// Reads a value in the form of one of Bowline's own settings.
+fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    serde_json::from_value(text.into()).map_err(|error| error.to_string())
+}

@@ -1,0 +1,254 @@
+//! The form of a product's table of variables, and how a table is applied to the settings.
+//!
+//! A rule works on a copy of the settings. The copy is kept only if it has no new problem, so an invalid value never stops an
+//! installation that started with it before. Messages never repeat a secret.
+
+use std::collections::BTreeMap;
+
+use bowline_part::{OriginalSetting, Treatment};
+
+use crate::config::Config;
+use crate::config::environment::{cleaned, environment};
+
+/// A product that is configured by environment variables.
+pub(super) struct Product {
+    pub(super) name: &'static str,
+    /// Applied in this order.
+    pub(super) rows: &'static [Row],
+    /// Whether variables that identify nothing on their own together show that the environment is this product's.
+    pub(super) has_signature: fn(&Variables) -> bool,
+}
+
+/// Variables that are treated alike.
+pub(super) struct Row {
+    /// `*` stands for any text.
+    names: &'static [&'static str],
+    scope: Scope,
+    rule: Rule,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Only this product uses the names, so they identify its environment.
+    Identifying,
+    /// The names are always read, but other software uses them too.
+    Shared,
+    /// The names are read only in an environment that is identified as this product's.
+    Generic,
+}
+
+#[derive(Clone, Copy)]
+enum Rule {
+    /// Bowline has the same variable.
+    Native,
+    Ignored {
+        reason: &'static str,
+    },
+    Applied {
+        treatment: Treatment,
+        note: &'static str,
+        apply: Apply,
+    },
+}
+
+/// An optional warning, or the reason for a rejection.
+pub(super) type Outcome = Result<Option<String>, String>;
+
+type Apply = fn(&Reading<'_>, &mut Config) -> Outcome;
+
+/// The first variable of a row that is set.
+pub(super) struct Reading<'v> {
+    pub(super) value: &'v str,
+    pub(super) variables: &'v Variables,
+    /// Whether the environment is identified as this product's.
+    pub(super) is_identified: bool,
+    /// The row's text, which is also its reason for a rejection.
+    pub(super) note: &'static str,
+}
+
+/// The variables that are set, without empty ones and Kubernetes service links.
+#[derive(Debug)]
+pub(super) struct Variables(BTreeMap<String, String>);
+
+pub(super) const fn native(names: &'static [&'static str]) -> Row {
+    Row { names, scope: Scope::Shared, rule: Rule::Native }
+}
+
+pub(super) const fn ignored(names: &'static [&'static str], reason: &'static str) -> Row {
+    Row { names, scope: Scope::Identifying, rule: Rule::Ignored { reason } }
+}
+
+pub(super) const fn honoured(names: &'static [&'static str], note: &'static str, apply: Apply) -> Row {
+    Row {
+        names,
+        scope: Scope::Identifying,
+        rule: Rule::Applied { treatment: Treatment::Honoured, note, apply },
+    }
+}
+
+/// `apply` accepts the values that ask for nothing.
+pub(super) const fn rejected(names: &'static [&'static str], note: &'static str, apply: Apply) -> Row {
+    Row {
+        names,
+        scope: Scope::Identifying,
+        rule: Rule::Applied { treatment: Treatment::Rejected, note, apply },
+    }
+}
+
+impl Row {
+    pub(super) const fn shared(self) -> Self {
+        Self { scope: Scope::Shared, ..self }
+    }
+
+    pub(super) const fn generic(self) -> Self {
+        Self { scope: Scope::Generic, ..self }
+    }
+
+    fn set_variables<'v>(&self, variables: &'v Variables) -> Vec<(&'v str, &'v str)> {
+        self.names.iter().flat_map(|pattern| variables.matching(pattern)).collect()
+    }
+}
+
+impl Product {
+    pub(super) fn apply(&self, variables: &Variables, config: &mut Config) {
+        let identifies =
+            |row: &Row| row.scope == Scope::Identifying && !row.set_variables(variables).is_empty();
+        let is_identified = self.rows.iter().any(identifies) || (self.has_signature)(variables);
+        for row in self.rows.iter().filter(|row| is_identified || row.scope != Scope::Generic) {
+            let set = row.set_variables(variables);
+            let Some(&(name, value)) = set.first() else { continue };
+            match row.rule {
+                Rule::Native => {}
+                Rule::Ignored { reason } => {
+                    let warnings = set.iter().map(|(name, _)| format!("{name} is ignored: {reason}"));
+                    config.adoption.warnings.extend(warnings);
+                }
+                Rule::Applied { note, apply, .. } => {
+                    let reading = Reading { value, variables, is_identified, note };
+                    match apply_checked(apply, &reading, config) {
+                        Ok(warning) => {
+                            config.adoption.warnings.extend(warning.map(|text| format!("{name} {text}")))
+                        }
+                        Err(reason) => config.store.unmet_settings.push(format!("{name}: {reason}")),
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn settings(&self) -> Vec<OriginalSetting> {
+        let native = environment();
+        let mut settings = Vec::new();
+        for row in self.rows {
+            let (treatment, note) = match row.rule {
+                Rule::Native => {
+                    settings.extend(row.names.iter().filter_map(|name| native_setting(name, &native)));
+                    continue;
+                }
+                Rule::Ignored { reason } => (Treatment::Ignored, reason),
+                Rule::Applied { treatment, note, .. } => (treatment, note),
+            };
+            let mark = if row.scope == Scope::Generic { " †" } else { "" };
+            settings.push(OriginalSetting {
+                names: row.names.to_vec(),
+                treatment,
+                note: format!("{note}{mark}"),
+            });
+        }
+        settings
+    }
+
+    /// The names that the table says Bowline also has.
+    #[cfg(test)]
+    pub(super) fn native_names(&self) -> impl Iterator<Item = &'static str> {
+        let rows = self.rows.iter().filter(|row| matches!(row.rule, Rule::Native));
+        rows.flat_map(|row| row.names).copied()
+    }
+}
+
+fn apply_checked(apply: Apply, reading: &Reading<'_>, config: &mut Config) -> Outcome {
+    let mut changed = config.clone();
+    let warning = apply(reading, &mut changed)?;
+    if changed != *config {
+        let known = config.problems();
+        if let Some(problem) = changed.problems().into_iter().find(|problem| !known.contains(problem)) {
+            return Err(problem);
+        }
+        *config = changed;
+    }
+    Ok(warning)
+}
+
+/// `None` if this binary was built without the variable's subsystem.
+fn native_setting(pattern: &'static str, native: &[(String, &'static str)]) -> Option<OriginalSetting> {
+    let (_, path) = native.iter().find(|(name, _)| matches_pattern(pattern, name))?;
+    Some(OriginalSetting {
+        names: vec![pattern],
+        treatment: Treatment::Honoured,
+        note: format!("sets `{path}`"),
+    })
+}
+
+pub(super) fn matches_pattern(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((prefix, suffix)) => name.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix)),
+        None => pattern == name,
+    }
+}
+
+impl Variables {
+    pub(super) fn of_process() -> Self {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        Self::new(std::env::vars_os().map(|(name, value)| (text(name), text(value))))
+    }
+
+    pub(super) fn new(variables: impl Iterator<Item = (String, String)>) -> Self {
+        let clean = |(name, value): (String, String)| {
+            let value = cleaned(&name, &value)?.to_owned();
+            Some((name, value))
+        };
+        Self(variables.filter_map(clean).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(super) fn matching(&self, pattern: &str) -> Vec<(&str, &str)> {
+        let matching = self.0.iter().filter(|(name, _)| matches_pattern(pattern, name));
+        matching.map(|(name, value)| (name.as_str(), value.as_str())).collect()
+    }
+}
+
+impl Reading<'_> {
+    /// The value in lower case, without the trailing comment that the products' example files have and Docker keeps.
+    pub(super) fn word(&self) -> String {
+        word(self.value)
+    }
+
+    pub(super) fn flag(&self) -> Result<bool, String> {
+        flag(self.value)
+    }
+
+    /// Rejects the variable with the row's note if the condition holds.
+    pub(super) fn reject_if(&self, condition: bool) -> Outcome {
+        if condition { Err(self.note.to_owned()) } else { Ok(None) }
+    }
+}
+
+pub(super) fn word(text: &str) -> String {
+    text.split(" #").next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+pub(super) fn flag(text: &str) -> Result<bool, String> {
+    match word(text).as_str() {
+        "1" | "true" | "on" | "yes" => Ok(true),
+        "0" | "false" | "off" | "no" => Ok(false),
+        _ => Err("expected true or false".to_owned()),
+    }
+}
+
+pub(super) fn number<N: std::str::FromStr>(text: &str) -> Result<N, String> {
+    let word = word(text);
+    word.parse().map_err(|_| format!("`{word}` is not a whole number in the permitted range"))
+}

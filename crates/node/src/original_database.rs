@@ -1,0 +1,55 @@
+//! Recognizes the PostgreSQL database of a product that Bowline replaces.
+//!
+//! Bowline's tables must not be created there: several have the same names as the product's, and the product may still be running.
+//! The connection is read-only.
+
+use bowline_store::sql::sql;
+use bowline_store::{PostgresInspector, StoreError};
+
+/// A product whose database can be imported.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OriginalDatabase {
+    pub(crate) product: &'static str,
+    /// The value for `bowline import --from`.
+    pub(crate) importer: &'static str,
+    /// Tables that only this product has together.
+    tables: [&'static str; 2],
+}
+
+const DATABASES: [OriginalDatabase; 4] = [
+    OriginalDatabase {
+        product: "the StateSet sequencer",
+        importer: "stateset",
+        tables: ["ves_events", "ves_sequencer_receipts"],
+    },
+    OriginalDatabase {
+        product: "the ERC-8004 backend",
+        importer: "erc-8004",
+        tables: ["trigger_conditions", "users"],
+    },
+    OriginalDatabase {
+        product: "the Casper sidecar",
+        importer: "casper-sidecar",
+        tables: ["BlockAdded", "event_log"],
+    },
+    OriginalDatabase {
+        product: "CEWCE",
+        importer: "cewce",
+        tables: ["workflow_instances", "workflow_templates"],
+    },
+];
+
+/// The product whose tables are on the connection's search path, if any.
+pub(crate) async fn recognize(url: &str) -> Result<Option<OriginalDatabase>, StoreError> {
+    let inspector = PostgresInspector::connect(url, crate::schema()).await?;
+    for database in DATABASES {
+        let [first, second] = database.tables;
+        let query = sql(
+            "SELECT 1 AS found WHERE to_regclass(quote_ident($1)) IS NOT NULL AND to_regclass(quote_ident($2)) IS NOT NULL",
+        );
+        if !query.bind(first).bind(second).inspect(inspector.as_ref()).await?.is_empty() {
+            return Ok(Some(database));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,26 @@
+//! How Bowline treats a setting of a product that it replaces.
+//!
+//! Each loader of such a product's settings lists its table in this form, and the reference page is generated from those lists.
+//! A setting that protects something is ignored only if its note names the protection that applies in its place.
+
+/// The treatment of a setting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Treatment {
+    /// It has the original's effect. A value that cannot have it is rejected.
+    Honoured,
+    /// It has no effect, and the node logs a warning.
+    Ignored,
+    /// It prevents the first start, and fails a `doctor` check on an existing installation.
+    Rejected,
+}
+
+/// A row of a product's table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OriginalSetting {
+    /// The keys or variables. `*` stands for any text.
+    pub names: Vec<&'static str>,
+    /// Their treatment.
+    pub treatment: Treatment,
+    /// Their effect, or the reason for having none.
+    pub note: String,
+}
