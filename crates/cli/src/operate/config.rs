@@ -1,4 +1,6 @@
 //! `bowline config check|dump|env`: the settings that a node would run with, without running it.
+//!
+//! It opens no database, so only the data folder tells `check` whether an installation exists.
 
 use bowline_node::{environment, original_variables};
 use bowline_part::Treatment;
