@@ -9,7 +9,9 @@ use bowline_part::CarryOver;
 use bowline_store::continuity::{CarriedTable, Entry};
 use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, KeyKind, Rotation, Stage};
-use bowline_store::{AgentKeyRecord, AgentKeyStatus, ChangeKind, KeyChange, LineStore, MadeKeys, StoreError};
+use bowline_store::{
+    AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, KeyChange, LineStore, MadeKeys, StoreError,
+};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::{Hash, KeySuccession};
 use serde::{Deserialize, Serialize};
@@ -108,13 +110,7 @@ impl CarryOver for KeyCarrier {
             AGENT_KEY => self.end_agent_key(entry.parse()?).await,
             API_KEY => {
                 let (hash, revoked_micros) = entry.parse()?;
-                if self.0.api_key(hash).await?.is_some_and(|key| key.active) {
-                    // The keys that were revoked with it have their own entries.
-                    self.0
-                        .revoke_api_key(hash, MadeKeys::Keep, Timestamp::from_micros(revoked_micros))
-                        .await?;
-                }
-                Ok(())
+                self.end_api_key(hash, Timestamp::from_micros(revoked_micros)).await
             }
             _ => self.add_successor(entry.parse()?).await,
         }
@@ -122,6 +118,31 @@ impl CarryOver for KeyCarrier {
 }
 
 impl KeyCarrier {
+    async fn end_api_key(&self, key_hash: Hash, at: Timestamp) -> Result<(), StoreError> {
+        match self.0.api_key(key_hash).await? {
+            // The keys that were revoked with it have their own entries.
+            Some(key) if key.active => self.0.revoke_api_key(key_hash, MadeKeys::Keep, at).await.map(drop),
+            Some(_) => Ok(()),
+            // The database is older than the key, which an import could bring again. Only its hash is known.
+            None => {
+                let key = ApiKeyRecord {
+                    key_hash,
+                    tenant_id: TenantId::NIL,
+                    agent_id: None,
+                    permissions: Vec::new(),
+                    store_ids: Vec::new(),
+                    active: false,
+                    expires_at: None,
+                    revoked_at: Some(at),
+                    rate_limit: None,
+                    makers: Vec::new(),
+                    created_at: at,
+                };
+                self.0.put_api_key(key).await
+            }
+        }
+    }
+
     async fn end_agent_key(&self, ended: EndedKey) -> Result<(), StoreError> {
         let (is_revoked, at) = (ended.is_revoked(), Timestamp::from_micros(ended.revoked_micros));
         let EndedKey { tenant_id, agent_id, key_id, reason, .. } = ended;
