@@ -10,7 +10,7 @@ mod explain;
 mod export;
 mod head;
 mod holds;
-mod product_import;
+pub(crate) mod product_import;
 pub(crate) mod story;
 pub(crate) mod tail;
 

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use bowline_causation::{Automation, Journal, NewEvent, names};
+use bowline_causation::{Automation, Journal, NewEvent, names, restores};
 use bowline_line::Handle;
 use bowline_node::Config;
 use bowline_store::features::{self, Feature};
 use bowline_store::{StoreError, shared_records};
-use bowline_types::{StreamId, TenantId};
+use bowline_types::{StreamId, TenantId, Timestamp};
 use bowline_ves::{SecretKey, SequencerSigner};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -63,6 +63,18 @@ impl<'a> Import<'a> {
         let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
         let shares_attestations = self.config.line.attestation_version > 2;
         Ok(Arc::new(if shares_attestations { signer } else { signer.with_individual_attestations() }))
+    }
+
+    /// The time of the last restore that describes a stream. Nothing that is written to it now may be dated earlier, because
+    /// verifiers take such a receipt for one that the restore has lost.
+    pub(crate) async fn restored_at(&self, stream: StreamId) -> Result<Option<Timestamp>, StoreError> {
+        let mut latest = None;
+        let note_time = |record: &restores::RestoreRecord| {
+            latest = latest.max(record.survivor(stream.store_id).map(|_| record.at));
+            false
+        };
+        restores::find(self.line.store.as_ref(), stream.tenant_id, note_time).await?;
+        Ok(latest)
     }
 
     /// Records that an organization has data from `source`, a description without credentials. Call it before writing that data.

@@ -17,6 +17,7 @@ mod report;
 mod sidecar;
 mod source;
 mod stateset;
+mod unfinished;
 
 use std::fmt::Debug;
 
@@ -27,6 +28,7 @@ use bowline_types::Secret;
 pub use error::ImportError;
 use import::Import;
 pub use report::{Count, Problem, Report};
+pub use unfinished::{is_unfinished, set_unfinished};
 
 /// A product whose data can be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_importer::{ImportError, Options, Product, Progress, Report};
-use bowline_node::DataError;
+use bowline_node::{DataError, Node};
+use bowline_store::StoreError;
 use bowline_types::Secret;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
@@ -116,6 +117,28 @@ pub(crate) async fn run(context: &Context, product: Product, source: &str, args:
     let problems = output::counted(report.problems.len() as u64, "problem", "problems");
     Err(Failure::no(format!("the import is incomplete: {problems}"))
         .next("correct the named rows or settings, and run the command again"))
+}
+
+/// Keeps a node from serving, and from assigning numbers that an import's source has already given out.
+pub(crate) async fn require_complete_import(node: &Node, is_accepted: bool) -> Result<(), Failure> {
+    let engine = node.line().store.engine();
+    let unreachable = |error: StoreError| Failure::new(Exit::Unreachable, error.to_string());
+    match bowline_importer::is_unfinished(&engine).await {
+        Ok(true) => {}
+        // A halted node assigns no number, and it passes here again before it does.
+        Ok(false) | Err(StoreError::Rewound) => return Ok(()),
+        Err(error) => return Err(unreachable(error)),
+    }
+    if is_accepted {
+        tracing::warn!(
+            component = "node",
+            "The import stays incomplete; remove --accept-incomplete-import now"
+        );
+        return bowline_importer::set_unfinished(&engine, false).await.map_err(unreachable);
+    }
+    Err(Failure::usage("the last import has not brought all events, whose numbers this node would assign again").next(
+        "run `bowline import --from` until it succeeds, or give them up with `bowline serve --accept-incomplete-import`",
+    ))
 }
 
 fn product(name: String) -> Result<Product, String> {

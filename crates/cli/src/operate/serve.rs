@@ -14,6 +14,7 @@ use bowline_runtime::LogFormat;
 use clap::Args;
 use futures_util::future::BoxFuture;
 
+use crate::line::product_import::require_complete_import;
 use crate::operate::config::unread_variables;
 use crate::operate::refusals::start_failed;
 use crate::terminal::context::Context;
@@ -34,6 +35,9 @@ pub(crate) struct Options {
     /// The roles of this process: all, gateway, indexer, triggers, worker, sidecar, chain or agents; comma-separated or repeated
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
+    /// Start although the last `import --from` left events behind, and assign their numbers again
+    #[arg(long)]
+    accept_incomplete_import: bool,
     /// Bootstrap a cluster from this node; needs cluster.ca_cert
     #[cfg(feature = "agents")]
     #[arg(long, conflicts_with = "join")]
@@ -95,7 +99,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         }
     })?;
     install_logs(&config)?;
-    Box::pin(start(config, start_failed)).await
+    let style = config.log.format;
+    let stop = Box::pin(stop_signal()?);
+    let served = Box::pin(serve(config, start_failed, stop, options.accept_incomplete_import)).await;
+    served.map_err(|failure| as_logged(failure, style))
 }
 
 impl Options {
@@ -150,18 +157,20 @@ fn as_logged(failure: Failure, style: LogStyle) -> Failure {
 }
 
 /// Runs a node until a stop signal. `refused` words why one does not start, for whoever wrote the settings.
+#[cfg(feature = "agents")]
 pub(crate) async fn start(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
     start_until(config, refused, Box::pin(stop_signal()?)).await
 }
 
 /// The same for a caller that already watches for the signal. Between two watchers, a signal would be lost.
+#[cfg(any(feature = "agents", feature = "casper", feature = "chain"))]
 pub(crate) async fn start_until(
     config: Config,
     refused: impl FnOnce(Error) -> Failure,
     stop: BoxFuture<'static, ()>,
 ) -> Outcome {
     let style = config.log.format;
-    Box::pin(serve(config, refused, stop)).await.map_err(|failure| as_logged(failure, style))
+    Box::pin(serve(config, refused, stop, false)).await.map_err(|failure| as_logged(failure, style))
 }
 
 /// `stop` is watched before anything is opened, so that a signal during the start is not lost.
@@ -169,6 +178,7 @@ async fn serve(
     config: Config,
     refused: impl FnOnce(Error) -> Failure,
     mut stop: BoxFuture<'static, ()>,
+    accepts_incomplete_import: bool,
 ) -> Outcome {
     #[cfg(feature = "agents")]
     let (config, program) = super::member::Program::launch(config)?;
@@ -203,7 +213,9 @@ async fn serve(
     let build = async {
         #[cfg(feature = "agents")]
         super::member::wait_on_standby(&config).await?;
-        Node::build(config).await.map_err(refused)
+        let node = Node::build(config).await.map_err(refused)?;
+        require_complete_import(&node, accepts_incomplete_import).await?;
+        Ok::<_, Failure>(node)
     };
     let node = tokio::select! {
         built = Box::pin(build) => built?,

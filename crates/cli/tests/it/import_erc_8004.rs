@@ -198,7 +198,7 @@ pub(crate) async fn every_log_fires_once_across_the_switch(site: Arc<TestSite>) 
     let rate = trigger_named(&api, "rate").await;
     assert_eq!(rate["enabled"], false);
     let path = format!("{TRIGGERS}/{}", rate["id"].as_str().unwrap());
-    assert_eq!(api.ask("PATCH", &path, json!({"name": "renamed"}).to_string()).await.status, 200);
+    assert_eq!(api.ask("PUT", &path, json!({"name": "renamed"}).to_string()).await.status, 200);
     stop(node).await;
 
     source.execute("DELETE FROM triggers WHERE id = 'deleted'").await;

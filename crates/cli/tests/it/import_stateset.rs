@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::author::{Author, assert_dense, check_receipt, sequencer_keys};
+use crate::commands::Person;
 use crate::import_source::{SourceDatabase, assert_lists, bytea};
-use crate::node::{Node, bowline};
+use crate::node::{ADMIN_KEY, Node, bowline};
 use crate::receiver::Receiver;
 use crate::site::TestSite;
 
@@ -287,11 +288,9 @@ pub(crate) async fn history_continues_after_the_switch(site: Arc<TestSite>) {
     assert_eq!(site.verify_store("data").await.json(0)["clean"], true);
 
     original.grow(1).await;
-    assert_lists(
-        &original.source.import(&site, &[]).await.json(1),
-        "problems",
-        &["sequence_number=121", "diverged"],
-    );
+    let report = original.source.import(&site, &[]).await.json(1);
+    assert_lists(&report, "problems", &["sequence_number=121", "diverged"]);
+    assert_eq!(report["problems"].as_array().unwrap().len(), 1, "{report}");
     original.source.remove().await;
 }
 
@@ -328,6 +327,8 @@ pub(crate) async fn damaged_rows_are_named_and_a_repair_resumes(site: Arc<TestSi
         assert_lists(&report, "problems", &words);
     }
 
+    assert!(site.node("data").refused().await.must(2).stderr.contains("--accept-incomplete-import"));
+
     let repair = "TRUNCATE ves_events, ves_sequence_counters; INSERT INTO ves_events TABLE intact.events";
     source.execute(&format!("{repair}; DELETE FROM ves_events WHERE sequence_number = 25")).await;
     let report = source.import(&site, &["--ignore-unknown-columns"]).await.json(1);
@@ -346,6 +347,51 @@ pub(crate) async fn damaged_rows_are_named_and_a_repair_resumes(site: Arc<TestSi
     assert_eq!(site.verify_store("data").await.json(0)["clean"], true);
     let node = site.node("data").start().await;
     assert_eq!(original.author.read(&node.api(), 100).await.len(), 40);
+    original.source.remove().await;
+}
+
+pub(crate) async fn an_import_after_a_restore_verifies_and_keeps_revocations(site: Arc<TestSite>) {
+    let mut original = Original::new().await;
+    let author = original.author.clone();
+    let tenant_id = author.stream.tenant_id;
+    let backdate = "UPDATE ves_events SET sequenced_at = sequenced_at - interval '74 years' WHERE sequenced_at > now();
+        UPDATE ves_sequencer_receipts SET sequenced_at = sequenced_at - interval '74 years' WHERE sequenced_at > now();
+        UPDATE ves_commitments SET committed_at = committed_at - interval '74 years' WHERE committed_at > now()";
+    let database = site.database_url().map_or_else(String::new, |url| format!("--database-url {url}"));
+    original.grow(10).await;
+    original.source.execute(backdate).await;
+    original.source.import(&site, &[]).await.must(0);
+    let node = site.node("data").start().await;
+    let admin = Person::with_key(&site, &node, ADMIN_KEY);
+    stop(node).await;
+    admin.asks(&format!("backup create --destination backups {database}")).await;
+
+    original.grow(5).await;
+    original.commit().await;
+    original.add_api_key("ss_leaked", true, true).await;
+    original.source.execute(backdate).await;
+    original.source.import(&site, &[]).await.must(0);
+    let node = site.node("data").start().await;
+    let admin = Person::with_key(&site, &node, ADMIN_KEY);
+    let prefix = &hex::encode(Sha256::digest("ss_leaked"))[..16];
+    admin.types(&format!("api-keys revoke {prefix} --tenant {tenant_id}")).await.must(0);
+    stop(node).await;
+    admin.asks(&format!("backup restore --replace --destination backups {database}")).await;
+
+    let report = original.source.import(&site, &[]).await.json(0);
+    assert_lists(&report, "differences", &["restore", "(events: 5)"]);
+    assert_lists(&report, "differences", &["stays revoked"]);
+    assert_eq!(original.source.import(&site, &[]).await.json(0)["counts"]["commitments"]["unchanged"], 1);
+    let node = site.node("data").start().await;
+    let admin = Person::with_key(&site, &node, ADMIN_KEY);
+    assert_eq!(node.api().with_key("ss_leaked").get(&author.path("head", "")).await.status, 401);
+    site.write("export", node.api().get(&author.path("export", "")).await.text);
+    site.write("records", admin.asks(&format!("rewind records --tenant {tenant_id}")).await.to_string());
+    let verified = admin.asks("verify files export records").await.to_string();
+    assert!(
+        verified.contains("recorded a restore") && !verified.contains("commitment was made"),
+        "{verified}"
+    );
     original.source.remove().await;
 }
 
@@ -381,6 +427,10 @@ pub(crate) async fn hybrid_encrypted_and_rounded_events_verify(site: Arc<TestSit
 
     let report = original.source.import(&site, &[]).await.json(1);
     assert_lists(&report, "problems", &["sequence_number=4", "9007199254740993", "--round-large-numbers"]);
+    let data = site.path("data").display().to_string();
+    let accepting = ["serve", "--accept-incomplete-import", "--data", &data, "--port", "0"];
+    stop(site.node("data").called(site.path("bowline"), &accepting).start().await).await;
+    stop(site.node("data").start().await).await;
     let report = original.source.import(&site, &["--round-large-numbers"]).await.json(0);
     assert_lists(&report, "differences", &["rounded", "(events: 1)"]);
     assert_lists(&report, "differences", &["backwards", "(events: 1)"]);

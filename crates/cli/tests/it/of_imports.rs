@@ -7,6 +7,7 @@ mod external {
         import_stateset {
             history_continues_after_the_switch,
             damaged_rows_are_named_and_a_repair_resumes,
+            an_import_after_a_restore_verifies_and_keeps_revocations,
             hybrid_encrypted_and_rounded_events_verify,
         }
         import_erc_8004 {

@@ -29,7 +29,10 @@ pub(super) fn translate(trigger: &SourceTrigger, obstacles: &mut Vec<String>) ->
     for (index, condition) in trigger.conditions.iter().enumerate() {
         let result = check_state_use(trigger, index).and_then(|()| translate_one(trigger, condition));
         translated.push(result.unwrap_or_else(|cause| {
-            obstacles.push(format!("condition {} (`{}`): {cause}", condition.id, condition.condition_type));
+            obstacles.push(format!(
+                "the condition with ID {} (`{}`): {cause}",
+                condition.id, condition.condition_type
+            ));
             never()
         }));
     }

@@ -47,16 +47,15 @@ impl Translation {
                     if !ignored.is_empty() {
                         let names = ignored.join("`, `");
                         remarks.push(format!(
-                            "action {} ignores `{names}`, as it did in the backend",
+                            "the action with ID {} ignores `{names}`, as it did in the backend",
                             action.id
                         ));
                     }
                     translated_actions.push(input);
                     action_ids.push(action.id);
                 }
-                Err(cause) => {
-                    obstacles.push(format!("action {} (`{}`): {cause}", action.id, action.action_type))
-                }
+                Err(cause) => obstacles
+                    .push(format!("the action with ID {} (`{}`): {cause}", action.id, action.action_type)),
             }
         }
         let name: String = trigger.name.chars().take(NAME_CHARS_MAX).collect();
@@ -101,7 +100,8 @@ impl Translation {
         {
             let action = self.definition.actions.remove(index);
             let id = self.action_ids.remove(index);
-            self.obstacles.push(format!("action {id} (`{}`): {setting} {problem}", action.action_type));
+            self.obstacles
+                .push(format!("the action with ID {id} (`{}`): {setting} {problem}", action.action_type));
             return true;
         }
         if let Some((index, setting)) = indexed(field, "conditions")

@@ -175,6 +175,7 @@ impl Network {
         let head = store.head(self.stream).await?.map_or(0, |head| head.head);
         // A time in the future would also raise the times of all live events that follow.
         let now = import.line.clock.now();
+        let restored_at = import.restored_at(self.stream).await?;
         let total = rows.len() as u64;
         let mut ids = HashSet::new();
         let mut events = Vec::new();
@@ -184,10 +185,11 @@ impl Network {
                 self.differing +=
                     u64::from(known.envelope.payload_plain_hash != event.envelope.payload_plain_hash);
             } else if ids.insert(event.envelope.event_id) {
+                let time = stored_at.min(now);
                 events.push(event);
                 places.push(OriginalPlace {
                     sequence_number: head + events.len() as u64,
-                    sequenced_at: stored_at.min(now),
+                    sequenced_at: restored_at.map_or(time, |restored_at| time.max(restored_at)),
                 });
             }
         }

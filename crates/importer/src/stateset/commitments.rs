@@ -102,6 +102,7 @@ async fn copy_chain(
          ORDER BY sequence_start, committed_at"
     );
     let mut cursor = database.source.cursor(&select).await?;
+    let restored_at = import.restored_at(stream).await?;
     let mut anchors = Vec::new();
     let mut anchor_count = 0;
     let mut has_failed = false;
@@ -113,7 +114,7 @@ async fn copy_chain(
                 later_rows += 1;
                 continue;
             }
-            match copy(import, &row, head).await? {
+            match copy(import, &row, head, restored_at).await? {
                 Ok(anchor) => {
                     anchor_count += u64::from(anchor.is_some());
                     anchors.extend(anchor);
@@ -144,8 +145,9 @@ async fn copy(
     import: &mut Import<'_>,
     row: &Row,
     head: u64,
+    restored_at: Option<Timestamp>,
 ) -> Result<Result<Option<Value>, String>, StoreError> {
-    let (commitment, anchor) = match read(row) {
+    let (mut commitment, anchor) = match read(row) {
         Ok(read) => read,
         Err(cause) => return Ok(Err(cause)),
     };
@@ -157,11 +159,17 @@ async fn copy(
     }
     let store = &import.line.store;
     if let Some(stored) = store.commitment(commitment.batch_id).await? {
+        // The stored time may have been raised to that of a restore.
+        commitment.committed_at = commitment.committed_at.max(stored.commitment.committed_at);
         if stored.commitment != commitment {
             return Ok(Err("it has changed since an earlier run imported it".to_owned()));
         }
         import.report.unchanged(KIND, 1);
         return Ok(Ok(anchor));
+    }
+    // A commitment cannot be older than its events, whose times are raised in the same way.
+    if let Some(restored_at) = restored_at {
+        commitment.committed_at = commitment.committed_at.max(restored_at);
     }
     let previous = store.last_commitment(commitment.stream).await?.map(|record| record.commitment);
     if let Err(error) = commitment.follows(previous.as_ref()) {

@@ -17,7 +17,7 @@ use super::agent_keys::SigningKeys;
 use super::event_row::{self, KEY, OriginalEvent, TABLE};
 use super::stream_writer::StreamWriter;
 use crate::source::{Row, Source};
-use crate::{Import, ImportError, Options};
+use crate::{Import, ImportError, Options, set_unfinished};
 
 /// Rows that one core verifies at a time.
 const CHUNK_ROWS: usize = 256;
@@ -64,7 +64,9 @@ pub(super) async fn run(
     let keys = Arc::new(keys);
     let signer = import.history_signer().await?;
     let mut heads = ImportedHeads::new();
-    for found in streams {
+    // The mark is set before the first event and cleared after the last, so it outlasts a crash.
+    mark_whether_behind(import, &streams).await?;
+    for found in &streams {
         let stream = StreamId::new(found.tenant_id, found.store_id);
         let name = format!("tenant_id={} store_id={}", stream.tenant_id, stream.store_id);
         if stream.tenant_id == public_tenant() || found.first.is_some_and(|first| first < 1) {
@@ -83,10 +85,16 @@ pub(super) async fn run(
             let cause =
                 format!("it ends at {last}, but an earlier run imported {} events", writer.recorded());
             import.report.problem(TABLE, name, cause);
+            heads.insert(stream, writer.recorded());
             continue;
         }
         Box::pin(copy_stream(import, &mut database.source, &keys, &mut writer)).await?;
         heads.insert(stream, writer.finish(&mut import.report));
+    }
+    if mark_whether_behind(import, &streams).await? {
+        let step = "No node starts on this store until a run has imported every event. To give the missing events up, start \
+            with `bowline serve --accept-incomplete-import`.";
+        import.report.next_steps.push(step.to_owned());
     }
     if heads.values().any(|head| *head > 0) {
         import.report.difference(
@@ -96,6 +104,19 @@ pub(super) async fn run(
     }
     compare_entity_versions(import, &mut database.source).await?;
     Ok(heads)
+}
+
+/// Returns whether the source has given out a number that Bowline would assign again.
+async fn mark_whether_behind(import: &Import<'_>, streams: &[SourceStream]) -> Result<bool, StoreError> {
+    let store = &import.line.store;
+    let mut is_behind = false;
+    for found in streams {
+        let head = store.head(StreamId::new(found.tenant_id, found.store_id)).await?;
+        let assigned = found.last.max(found.counter).unwrap_or(0);
+        is_behind |= assigned > head.map_or(0, |head| head.head).cast_signed();
+    }
+    set_unfinished(&store.engine(), is_behind).await?;
+    Ok(is_behind)
 }
 
 async fn list_streams(source: &mut Source) -> Result<Vec<SourceStream>, ImportError> {

@@ -29,6 +29,7 @@ pub(super) struct StreamWriter {
     /// Bowline has another event under one of the source's numbers.
     has_conflict: bool,
     latest_time: Option<Timestamp>,
+    restored_at: Option<Timestamp>,
     tally: Tally,
 }
 
@@ -36,6 +37,7 @@ pub(super) struct StreamWriter {
 #[derive(Debug, Default)]
 struct Tally {
     raised_times: u64,
+    times_before_restore: u64,
     rounded_payloads: u64,
     unsigned_receipts: u64,
     missing_receipts: u64,
@@ -58,6 +60,7 @@ impl StreamWriter {
             recorded,
             has_conflict: false,
             latest_time: None,
+            restored_at: import.restored_at(stream).await?,
             tally: Tally::default(),
         })
     }
@@ -97,10 +100,14 @@ impl StreamWriter {
         Ok(())
     }
 
-    /// Reports the differences, and returns the number up to which the stream equals the source.
+    /// Reports the differences, and returns the number up to which the stream is imported.
     pub(super) fn finish(self, report: &mut Report) -> u64 {
         let differences = [
             (self.tally.raised_times, "times that went backwards are raised to the previous event's"),
+            (
+                self.tally.times_before_restore,
+                "times before this store's restore are raised to the restore's",
+            ),
             (self.tally.rounded_payloads, "large integers are rounded to what their agents signed"),
             (self.tally.unsigned_receipts, "StateSet's receipts are unsigned"),
             (self.tally.missing_receipts, "StateSet's receipts are missing"),
@@ -108,7 +115,7 @@ impl StreamWriter {
         for (events, text) in differences.into_iter().filter(|(events, _)| *events > 0) {
             report.difference(format!("In stream {}, {text} (events: {events}).", self.stream));
         }
-        if self.has_conflict { 0 } else { self.recorded }
+        self.recorded
     }
 
     /// Compares the events whose numbers Bowline already has, and reports the first that differs.
@@ -128,7 +135,8 @@ impl StreamWriter {
             let number = original.place.sequence_number;
             let event = &original.event;
             if leaf != leaf_hash(self.stream, number, &event.signing_hash, &event.envelope.agent_signature) {
-                let cause = "Bowline has another event with this number, so the two histories have diverged";
+                let cause = "Bowline has another event with this number, so the two histories have diverged; to keep the source's, \
+                     import into an empty store";
                 import.report.problem(TABLE, self.row_name(number), cause);
                 return Ok(false);
             }
@@ -140,6 +148,7 @@ impl StreamWriter {
         let time = Some(event.place.sequenced_at);
         self.tally.raised_times += u64::from(time < self.latest_time);
         self.latest_time = self.latest_time.max(time);
+        self.tally.times_before_restore += u64::from(time < self.restored_at);
         self.tally.rounded_payloads += u64::from(!event.receipt.rounded_numbers.is_empty());
         match &event.receipt.receipt {
             None => self.tally.missing_receipts += 1,
@@ -173,7 +182,11 @@ impl StreamWriter {
                 signatures.push(SignatureRecord { stream: self.stream, signing_hash, signature });
             }
             events.push(original.event);
-            places.push(original.place);
+            let mut place = original.place;
+            if let Some(restored_at) = self.restored_at {
+                place.sequenced_at = place.sequenced_at.max(restored_at);
+            }
+            places.push(place);
         }
         let store = &import.line.store;
         import.line.verifier.require_formats(&events).await?;

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from datetime import datetime
 
 from database import Database
 from deployment import ADMIN_KEY, check
@@ -51,6 +52,10 @@ def fill(source, org):
     return events
 
 
+def history(events):
+    return {event["event_id"]: datetime.fromisoformat(event["sequenced_at"]) for event in events}
+
+
 def import_history(site, source):
     """On PostgreSQL, the other nodes keep running."""
     node = site.nodes[0]
@@ -61,7 +66,7 @@ def import_history(site, source):
     return report["counts"]["events"]
 
 
-def episode_alone_history_is_imported_again_after_a_restore(org):
+def episode_alone_history_comes_along_again_after_a_restore(org):
     site = org.site
     receiver = org.receiver()
     org.apply(triggers=[trigger("notify", "order.made", action("rest", url=receiver.url))])
@@ -71,14 +76,17 @@ def episode_alone_history_is_imported_again_after_a_restore(org):
         originals = fill(source, org)
         site.back_up()
         check(import_history(site, source)["imported"] == EVENTS, "the import is incomplete")
+        check(history(org.events("order.made", org.id)) == history(originals), "the history differs from its source")
         yield
         site.restore()
         check(not org.events("order.made", org.id), "the restore kept the imported events")
         check(import_history(site, source)["imported"] == EVENTS, "the restored store counts as imported")
     finally:
         source.stop()
-    found = [(event["event_id"], event["sequenced_at"]) for event in org.events("order.made", org.id)]
-    check(found == [(event["event_id"], event["sequenced_at"]) for event in originals], f"the history is {found}")
+    found = history(org.events("order.made", org.id))
+    check(list(found) == list(history(originals)), f"the history is {found}")
+    # Verifiers take a receipt from before the restore for a lost one.
+    check(min(found.values()) > max(history(originals).values()), f"the times are still {found}")
     (live,) = append(org, 1)["events"]
     check(live["sequence_number"] == EVENTS + 1, f"the client continued with {live}")
     yield
@@ -86,4 +94,4 @@ def episode_alone_history_is_imported_again_after_a_restore(org):
     check([job["event_id"] for job in org.deliveries()] == [live["event_id"]], "imported history was delivered")
 
 
-episode_alone_history_is_imported_again_after_a_restore.topologies = ("sqlite", "postgres-cluster")
+episode_alone_history_comes_along_again_after_a_restore.topologies = ("sqlite", "postgres-cluster")
