@@ -105,7 +105,7 @@ const TOOLCHAINS: &str = "agents_build_with_real_toolchains";
 /// Compiles the verifier's module again, and compares it with the one that is checked in.
 const VERIFIER: &str = "the_verifier_module_is_built_from_its_source";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 23] = [
+const TARGETS: [&str; 25] = [
     "agent_abi",
     "agent_manifest",
     "agent_message",
@@ -119,6 +119,8 @@ const TARGETS: [&str; 23] = [
     "evidence",
     "field_path",
     "header",
+    "import_numbers",
+    "import_template",
     "inbound",
     "metering",
     "named_action",

@@ -1,0 +1,18 @@
+//! The translation of the ERC-8004 backend's templates.
+//!
+//! Text without a brace stays as it is, and no text of the user opens a statement or a comment in the result.
+#![no_main]
+
+#[path = "../../crates/importer/src/erc_8004/templates.rs"]
+mod templates;
+
+use serde_json::Value;
+
+libfuzzer_sys::fuzz_target!(|template: &str| {
+    let _ = templates::json(&Value::from(template));
+    let Ok(translated) = templates::text(template, str::to_owned) else { return };
+    if !template.contains('{') {
+        assert_eq!(translated, template);
+    }
+    assert!(!translated.contains("{%") && !translated.contains("{#"), "{translated}");
+});
