@@ -61,9 +61,9 @@ struct Translated {
 pub(super) fn translate(action: &SourceAction) -> Result<(ActionInput, Vec<String>), String> {
     let action_type = action.action_type.to_lowercase();
     let Translated { config, ignored } = match action_type.as_str() {
-        "rest" => rest(settings(&action.config)?)?,
-        "telegram" => telegram(settings(&action.config)?)?,
-        "mcp" => mcp(settings(&action.config)?)?,
+        "rest" => rest(settings(&action.config, &["method", "url"])?)?,
+        "telegram" => telegram(settings(&action.config, &["chat_id", "message_template"])?)?,
+        "mcp" => mcp(settings(&action.config, &["server_url", "tool_name"])?)?,
         other => return Err(format!("the backend has no action type `{other}`")),
     };
     let mut config = config.as_object().cloned().unwrap_or_default();
@@ -72,12 +72,11 @@ pub(super) fn translate(action: &SourceAction) -> Result<(ActionInput, Vec<Strin
     Ok((ActionInput { id: None, action_type, priority, config }, ignored.keys().cloned().collect()))
 }
 
-fn settings<T: DeserializeOwned>(config: &Value) -> Result<T, String> {
-    T::deserialize(config).map_err(|error| {
-        // Any other message can quote a value, which may be a secret.
-        let cause = error.to_string();
-        let cause = if cause.starts_with("missing field") { &cause } else { "a value has the wrong type" };
-        format!("the backend cannot read its settings: {cause}")
+fn settings<T: DeserializeOwned>(config: &Value, required: &[&str]) -> Result<T, String> {
+    // The parser's message can quote a value, which may be a secret.
+    T::deserialize(config).map_err(|_| match required.iter().find(|name| config.get(name).is_none()) {
+        Some(name) => format!("the backend cannot read its settings: `{name}` is missing"),
+        None => "the backend cannot read its settings: a value has the wrong type".to_owned(),
     })
 }
 

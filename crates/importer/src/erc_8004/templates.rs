@@ -3,6 +3,7 @@
 //! The backend replaces `{{name}}` by text, and parses each string of a JSON template as JSON afterwards. Its fields differ from
 //! the indexer's in name and type, so each variable becomes an expression. Bowline's own templates keep their meaning.
 
+use bowline_types::json_value;
 use serde_json::{Map, Value};
 
 /// Variables that the backend accepts and never fills in.
@@ -54,8 +55,7 @@ fn json_leaf(template: &str) -> Result<Value, String> {
             return Ok(Value::String(variable.as_value()));
         }
     }
-    if let Some(document) = with_quoted_variables(template).and_then(|text| serde_json::from_str(&text).ok())
-    {
+    if let Some(document) = with_quoted_variables(template).and_then(|text| json_value(&text).ok()) {
         return map_strings(&document, &|text| match text.strip_prefix(BARE) {
             Some(name) => Ok(Value::String(variable(name)?.as_value())),
             None => self::text(text, str::to_owned).map(Value::String),
@@ -69,7 +69,7 @@ fn json_leaf(template: &str) -> Result<Value, String> {
             Piece::Text(text) => text,
         })
         .collect();
-    if serde_json::from_str::<Value>(&with_digits).is_ok() {
+    if json_value(&with_digits).is_ok() {
         return Err(format!("`{template}` joins several parts into one number"));
     }
     text(template, str::to_owned).map(Value::String)
