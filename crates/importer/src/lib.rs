@@ -28,7 +28,7 @@ use bowline_types::Secret;
 pub use error::ImportError;
 use import::Import;
 pub use report::{Count, Problem, Report};
-pub use unfinished::{is_unfinished, set_unfinished};
+pub use unfinished::{accept_unfinished, is_unfinished};
 
 /// A product whose data can be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

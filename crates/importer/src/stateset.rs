@@ -72,6 +72,6 @@ pub(crate) async fn run(import: &mut Import<'_>) -> Result<(), ImportError> {
     Box::pin(api_keys::run(import, &mut database, &installation)).await?;
     let keys = Box::pin(agent_keys::run(import, &mut database)).await?;
     Box::pin(schemas::run(import, &mut database, &installation)).await?;
-    let heads = Box::pin(events::run(import, &mut database, keys)).await?;
+    let heads = Box::pin(events::run(import, &mut database, &installation, keys)).await?;
     Box::pin(commitments::run(import, &mut database, &heads)).await
 }

@@ -1,33 +1,45 @@
 //! Keeps a node from serving while an imported stream is known to lack events.
 //!
 //! The source has already given those numbers out. A client's append would take the first of them, after which the rest of the
-//! history could never be imported.
+//! history could never be imported. Each source has its own mark, so a complete import does not hide another one's gap.
 
 use bowline_store::{Engine, StoreError, shared_records};
 
-const RECORD: &str = "import/unfinished";
+use crate::known_schema::Installation;
+
+const PREFIX: &str = "import/unfinished/";
 const YES: &str = "true";
 const NO: &str = "false";
 
-/// Whether the last import has left a stream shorter than its source.
+/// Whether the last import from any source has left a stream shorter than it is there.
 ///
 /// # Errors
 /// The store failed.
 pub async fn is_unfinished(engine: &Engine) -> Result<bool, StoreError> {
-    Ok(shared_records::get(engine, RECORD).await?.is_some_and(|value| value != NO))
+    Ok(shared_records::list(engine, PREFIX).await?.iter().any(|(_, value)| value != NO))
 }
 
-/// Records the state. The operator can clear it, to give the missing events up.
+/// Gives up the missing events of all sources.
 ///
 /// # Errors
-/// The store failed, or another process has set the opposite meanwhile.
-pub async fn set_unfinished(engine: &Engine, is_unfinished: bool) -> Result<(), StoreError> {
-    let value = if is_unfinished { YES } else { NO };
-    let previous = shared_records::get(engine, RECORD).await?;
+/// The store failed, or an import is running.
+pub async fn accept_unfinished(engine: &Engine) -> Result<(), StoreError> {
+    for (name, _) in shared_records::list(engine, PREFIX).await? {
+        set(engine, &name, NO).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn mark(engine: &Engine, source: &Installation, is_behind: bool) -> Result<(), StoreError> {
+    set(engine, &format!("{PREFIX}{}", source.id), if is_behind { YES } else { NO }).await
+}
+
+async fn set(engine: &Engine, name: &str, value: &str) -> Result<(), StoreError> {
+    let previous = shared_records::get(engine, name).await?;
     if previous.as_deref().unwrap_or(NO) == value {
         return Ok(());
     }
-    if shared_records::swap(engine, RECORD, previous, value.to_owned()).await? != value {
+    if shared_records::swap(engine, name, previous, value.to_owned()).await? != value {
         return Err(StoreError::Internal("another import is writing to this store".to_owned()));
     }
     Ok(())

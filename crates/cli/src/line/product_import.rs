@@ -134,7 +134,7 @@ pub(crate) async fn require_complete_import(node: &Node, is_accepted: bool) -> R
             component = "node",
             "The import stays incomplete; remove --accept-incomplete-import now"
         );
-        return bowline_importer::set_unfinished(&engine, false).await.map_err(unreachable);
+        return bowline_importer::accept_unfinished(&engine).await.map_err(unreachable);
     }
     Err(Failure::usage("the last import has not brought all events, whose numbers this node would assign again").next(
         "run `bowline import --from` until it succeeds, or give them up with `bowline serve --accept-incomplete-import`",

@@ -327,6 +327,10 @@ pub(crate) async fn damaged_rows_are_named_and_a_repair_resumes(site: Arc<TestSi
         assert_lists(&report, "problems", &words);
     }
 
+    // A complete import from another source does not hide the gap.
+    let other = Original::new().await;
+    other.source.import(&site, &[]).await.must(0);
+    other.source.remove().await;
     assert!(site.node("data").refused().await.must(2).stderr.contains("--accept-incomplete-import"));
 
     let repair = "TRUNCATE ves_events, ves_sequence_counters; INSERT INTO ves_events TABLE intact.events";

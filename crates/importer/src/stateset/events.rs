@@ -16,8 +16,9 @@ use super::Database;
 use super::agent_keys::SigningKeys;
 use super::event_row::{self, KEY, OriginalEvent, TABLE};
 use super::stream_writer::StreamWriter;
+use crate::known_schema::Installation;
 use crate::source::{Row, Source};
-use crate::{Import, ImportError, Options, set_unfinished};
+use crate::{Import, ImportError, Options, unfinished};
 
 /// Rows that one core verifies at a time.
 const CHUNK_ROWS: usize = 256;
@@ -56,6 +57,7 @@ struct DamagedRow {
 pub(super) async fn run(
     import: &mut Import<'_>,
     database: &mut Database,
+    installation: &Installation,
     keys: SigningKeys,
 ) -> Result<ImportedHeads, ImportError> {
     let streams = list_streams(&mut database.source).await?;
@@ -65,7 +67,7 @@ pub(super) async fn run(
     let signer = import.history_signer().await?;
     let mut heads = ImportedHeads::new();
     // The mark is set before the first event and cleared after the last, so it outlasts a crash.
-    mark_whether_behind(import, &streams).await?;
+    mark_whether_behind(import, installation, &streams).await?;
     for found in &streams {
         let stream = StreamId::new(found.tenant_id, found.store_id);
         let name = format!("tenant_id={} store_id={}", stream.tenant_id, stream.store_id);
@@ -91,7 +93,7 @@ pub(super) async fn run(
         Box::pin(copy_stream(import, &mut database.source, &keys, &mut writer)).await?;
         heads.insert(stream, writer.finish(&mut import.report));
     }
-    if mark_whether_behind(import, &streams).await? {
+    if mark_whether_behind(import, installation, &streams).await? {
         let step = "No node starts on this store until a run has imported every event. To give the missing events up, start \
             with `bowline serve --accept-incomplete-import`.";
         import.report.next_steps.push(step.to_owned());
@@ -107,7 +109,11 @@ pub(super) async fn run(
 }
 
 /// Returns whether the source has given out a number that Bowline would assign again.
-async fn mark_whether_behind(import: &Import<'_>, streams: &[SourceStream]) -> Result<bool, StoreError> {
+async fn mark_whether_behind(
+    import: &Import<'_>,
+    installation: &Installation,
+    streams: &[SourceStream],
+) -> Result<bool, StoreError> {
     let store = &import.line.store;
     let mut is_behind = false;
     for found in streams {
@@ -115,7 +121,7 @@ async fn mark_whether_behind(import: &Import<'_>, streams: &[SourceStream]) -> R
         let assigned = found.last.max(found.counter).unwrap_or(0);
         is_behind |= assigned > head.map_or(0, |head| head.head).cast_signed();
     }
-    set_unfinished(&store.engine(), is_behind).await?;
+    unfinished::mark(&store.engine(), installation, is_behind).await?;
     Ok(is_behind)
 }
 
