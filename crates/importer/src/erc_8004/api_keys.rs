@@ -79,7 +79,7 @@ fn read(
 ) -> Result<(ImportedKey, ApiKeyRecord), String> {
     let key: ApiKeyRow = row.parse()?;
     let is_active = key.revoked_at.is_none();
-    if let Some(cause) = unknown_restriction(import, row, COLUMNS).filter(|_| is_active) {
+    if is_active && let Some(cause) = unknown_restriction(import, row, COLUMNS) {
         return Err(cause);
     }
     let tenant_id = *tenants.get(&key.organization_id).ok_or("its organization was not imported")?;

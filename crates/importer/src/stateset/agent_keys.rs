@@ -135,8 +135,8 @@ fn read(import: &mut Import<'_>, row: &Row) -> Result<SourceKey, String> {
     }
     let status =
         AgentKeyStatus::parse(&key.status).ok_or_else(|| format!("unknown status `{}`", key.status))?;
-    if let Some(cause) =
-        unknown_restriction(import, row, COLUMNS).filter(|_| status == AgentKeyStatus::Active)
+    if status == AgentKeyStatus::Active
+        && let Some(cause) = unknown_restriction(import, row, COLUMNS)
     {
         return Err(cause);
     }

@@ -61,7 +61,9 @@ pub(super) async fn run(
     for row in rows {
         import.progress.advance(1);
         let Some(key) = row.parse_or_report::<ApiKeyRow>(&mut import.report, TABLE, KEY) else { continue };
-        if let Some(cause) = unknown_restriction(import, &row, COLUMNS).filter(|_| key.active) {
+        if key.active
+            && let Some(cause) = unknown_restriction(import, &row, COLUMNS)
+        {
             import.report.problem(TABLE, row.name(KEY), cause);
             continue;
         }

@@ -171,8 +171,10 @@ pub(super) fn verify_rows(rows: &[Row], keys: &SigningKeys) -> Vec<Result<Origin
     }
     for (name, indexes) in by_key {
         let key = keys.get(&name);
-        let prepared =
-            key.filter(|_| indexes.len() >= PREPARED_KEY_EVENTS_MIN).map(|key| PreparedKey::new(key.ed25519));
+        let prepared = match key {
+            Some(key) if indexes.len() >= PREPARED_KEY_EVENTS_MIN => Some(PreparedKey::new(key.ed25519)),
+            _ => None,
+        };
         for index in indexes {
             let Ok(original) = &events[index] else { continue };
             let checked = match key {

@@ -212,7 +212,10 @@ fn follows(event: OriginalEvent, expected: u64) -> Result<OriginalEvent, Damaged
 
 /// Changing a payload is the operator's decision.
 fn check_rounding(event: OriginalEvent, options: &Options) -> Result<OriginalEvent, DamagedRow> {
-    let Some(number) = event.receipt.rounded_numbers.first().filter(|_| !options.rounds_large_numbers) else {
+    if options.rounds_large_numbers {
+        return Ok(event);
+    }
+    let Some(number) = event.receipt.rounded_numbers.first() else {
         return Ok(event);
     };
     let StreamId { tenant_id, store_id } = event.event.envelope.stream;
