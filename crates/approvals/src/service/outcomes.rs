@@ -9,6 +9,8 @@ use bowline_line::NodeEventOutcome;
 use bowline_store::StoreError;
 use bowline_types::TenantId;
 use bowline_ves::{Draft, Rejection};
+use futures_util::future::join_all;
+use uuid::Uuid;
 
 use super::{ApprovalService, serialize_payload};
 use crate::entity::{NODE_AGENT, approvals_stream};
@@ -16,6 +18,7 @@ use crate::metrics;
 use crate::outcome_event::{ENTITY_TYPE, OutcomeEvent};
 
 const BATCH_EVENTS_MAX: usize = 100;
+const CONCURRENT_CALLS_MAX: usize = 32;
 
 impl ApprovalService {
     /// Appends the outcome events that are not yet in the log. After an error, the caller must retry all of them.
@@ -31,14 +34,20 @@ impl ApprovalService {
         for batch in outcomes.chunks(BATCH_EVENTS_MAX) {
             self.append_outcome_batch(tenant_id, batch).await?;
         }
-        if let Some(calls) = self.0.automation.get().and_then(AutomationRegistry::calls) {
-            for outcome in &outcomes {
-                if let Some(id) = bound_call(outcome.approval_id, &outcome.data) {
-                    calls
-                        .approval_ended(tenant_id, id)
-                        .await
-                        .map_err(|error| outcome_append_error(&error.to_string()))?;
-                }
+        self.continue_calls(tenant_id, &outcomes).await
+    }
+
+    /// Reports the outcomes to the calls that wait for them. Calls are independent, and those that continue
+    /// together share a commit.
+    async fn continue_calls(&self, tenant_id: TenantId, outcomes: &[OutcomeEvent]) -> Result<(), StoreError> {
+        let Some(calls) = self.0.automation.get().and_then(AutomationRegistry::calls) else { return Ok(()) };
+        let call_ids: Vec<Uuid> =
+            outcomes.iter().filter_map(|outcome| bound_call(outcome.approval_id, &outcome.data)).collect();
+        for group in call_ids.chunks(CONCURRENT_CALLS_MAX) {
+            // Every call of the group runs to its end, so that a failure interrupts no other call's write.
+            let results = join_all(group.iter().map(|id| calls.approval_ended(tenant_id, *id))).await;
+            for result in results {
+                result.map_err(|error| outcome_append_error(&error.to_string()))?;
             }
         }
         Ok(())
