@@ -290,6 +290,7 @@ fn authorize(principal: &Principal) -> Result<(), ApiError> {
 fn error_with_cause(error: StoreError) -> ApiError {
     match error {
         StoreError::ArchiveUnavailable(_) | StoreError::Internal(_) => {
+            tracing::warn!(component = "archive", %error, "An administrator's request failed");
             ApiError::new(error.code(), error.to_string())
         }
         other => other.into(),

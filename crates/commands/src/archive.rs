@@ -142,10 +142,9 @@ async fn archive(context: &CommandContext, filter: ArchiveFilterArgs, dry_run: b
         false => archive_streams(&client, &streams, &bar).await,
     };
     bar.finish_and_clear();
-    let ArchiveRun { events: moved, bytes, failure } = run;
-    if let Some(failure) = failure {
-        let cause = format!("{}; this run archived {}", failure.cause, format_event_count(moved));
-        return Err(CommandError { cause, ..failure });
+    let ArchiveRun { events: moved, bytes, failures } = run;
+    if let Some(failure) = combine_failures(failures, moved) {
+        return Err(failure);
     }
     let count = if dry_run { ready } else { moved };
     let held: u64 = streams.iter().map(|status| status.held_events).sum();
@@ -166,23 +165,36 @@ async fn archive(context: &CommandContext, filter: ArchiveFilterArgs, dry_run: b
     Ok(CommandExitCode::Done)
 }
 
-/// What a run has archived, and its first failure.
+/// Names every failure of a run. The code and the hint are those of the failure that ended it, if there is one,
+/// because the streams after that one were not tried.
+fn combine_failures(mut failures: Vec<CommandError>, moved: u64) -> Option<CommandError> {
+    failures.sort_by_key(ends_run);
+    failures.dedup();
+    let causes: Vec<&str> = failures.iter().map(|failure| failure.cause.as_str()).collect();
+    let cause = format!("{}; this run archived {}", causes.join("; "), format_event_count(moved));
+    failures.pop().map(|last| CommandError { cause, ..last })
+}
+
+/// Damage affects only its own stream. Any other failure would be repeated for each of the others.
+fn ends_run(failure: &CommandError) -> bool {
+    !has_code(failure, Code::DatabaseError)
+}
+
+/// What a run has archived, and the failure of each stream that had one.
 #[derive(Default)]
 struct ArchiveRun {
     events: u64,
     bytes: u64,
-    failure: Option<CommandError>,
+    failures: Vec<CommandError>,
 }
 
-/// Archives several streams. Damage affects only its own stream, so the others continue. Any other failure
-/// would be repeated for each of them, and ends the run.
+/// Archives several streams, until all have been tried or a failure ends the run.
 async fn archive_streams(client: &Client, streams: &[ArchiveStatus], bar: &ProgressBar) -> ArchiveRun {
     let mut total = ArchiveRun::default();
     let mut waiting = streams.iter();
     let mut running = FuturesUnordered::new();
-    let mut has_ended = false;
     loop {
-        if !has_ended {
+        if !total.failures.iter().any(ends_run) {
             for status in waiting.by_ref().take(CONCURRENT_STREAMS_MAX - running.len()) {
                 running.push(archive_stream(client, status, bar));
             }
@@ -190,8 +202,7 @@ async fn archive_streams(client: &Client, streams: &[ArchiveStatus], bar: &Progr
         let Some(run) = running.next().await else { return total };
         total.events += run.events;
         total.bytes += run.bytes;
-        has_ended |= run.failure.as_ref().is_some_and(|failure| !has_code(failure, Code::DatabaseError));
-        total.failure = total.failure.or(run.failure);
+        total.failures.extend(run.failures);
     }
 }
 
@@ -207,7 +218,7 @@ async fn archive_stream(client: &Client, status: &ArchiveStatus, bar: &ProgressB
                 run.bytes += step.bytes;
                 bar.inc(step.events);
             }
-            Err(failure) => return ArchiveRun { failure: Some(with_archive_hint(failure)), ..run },
+            Err(failure) => return ArchiveRun { failures: vec![with_archive_hint(failure)], ..run },
         }
     }
     run

@@ -18,6 +18,9 @@ const ENCRYPTED: &str = "ndjson.gz.age";
 
 /// Without a timeout, a hung mount would hold a stream's lock forever.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The timeout for requests that transfer no content. Archiving a file begins with one, so `archive run`
+/// reports storage that does not respond before its own request times out.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 struct ArchiveStorage {
@@ -58,7 +61,7 @@ impl ArchiveFileStore for ArchiveStorage {
     }
 
     async fn revision(&self, name: &str) -> Result<FileRevision, String> {
-        with_transfer_timeout(self.destination.revision(name)).await
+        with_lookup_timeout(self.destination.revision(name)).await
     }
 
     async fn delete_previous_versions(&self, name: &str) -> Result<(), String> {
@@ -92,7 +95,7 @@ impl ArchiveFileStore for ArchiveStorage {
 
     async fn probe(&self, name: &str) -> Result<(), String> {
         // The content is requested but not read.
-        with_transfer_timeout(self.destination.read_path(name))
+        with_lookup_timeout(self.destination.read_path(name))
             .await?
             .map(drop)
             .ok_or_else(|| "the file is missing".to_owned())
@@ -109,6 +112,15 @@ async fn with_transfer_timeout<T, E: std::fmt::Display>(
     tokio::time::timeout(TRANSFER_TIMEOUT, transfer)
         .await
         .map_err(|_| "the transfer timed out")?
+        .map_err(error_text)
+}
+
+async fn with_lookup_timeout<T, E: std::fmt::Display>(
+    lookup: impl Future<Output = Result<T, E>>,
+) -> Result<T, String> {
+    tokio::time::timeout(LOOKUP_TIMEOUT, lookup)
+        .await
+        .map_err(|_| "the storage did not respond")?
         .map_err(error_text)
 }
 

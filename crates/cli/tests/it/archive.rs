@@ -24,7 +24,8 @@ on_both! {
     archive {
         archived_events_are_read_proven_and_backed_up,
         archival_survives_kills,
-        damaged_row_is_named_and_stops_only_its_stream,
+        damaged_rows_are_named_and_stop_only_their_streams,
+        storage_that_does_not_respond_is_named,
         resequenced_archived_event_fails_store_verification,
         erasures_lost_by_restore_are_reported_and_repeatable,
         erasures_of_archived_events_are_reapplied_after_a_restore,
@@ -95,11 +96,11 @@ async fn resequenced_archived_event_fails_store_verification(site: Arc<TestEnvir
     assert!(report.contains("2 events, 1 the first and 21 the last"), "{report}");
 }
 
-async fn damaged_row_is_named_and_stops_only_its_stream(site: Arc<TestEnvironment>) {
+async fn damaged_rows_are_named_and_stop_only_their_streams(site: Arc<TestEnvironment>) {
     let node = site.node_spec("data").config(&settings(&site, 0).to_string()).start().await;
     let person = CliUser::with_key(&site, &node, ADMIN_KEY);
-    // Only the longest stream has an event 20.
-    for count in [25, 9, 9, 9] {
+    // Only the two long streams have an event 20.
+    for count in [25, 23, 9, 9] {
         let (author, _) = append_and_commit(&node, count).await;
         until(async || person.run_json(&archive_policy_command(&author)).await["ready_events"] == count - 1)
             .await;
@@ -109,10 +110,34 @@ async fn damaged_row_is_named_and_stops_only_its_stream(site: Arc<TestEnvironmen
 
     let failed = person.run("archive run").await;
     assert_ne!(failed.code, Some(0));
-    for part in ["DATABASE_ERROR", "events 17 to 24", "this run archived 40 events", "bowline verify store"] {
+    let ranges = ["events 17 to 24", "events 17 to 22"];
+    let summary = ["DATABASE_ERROR", "this run archived 48 events", "bowline verify store"];
+    for part in ranges.into_iter().chain(summary) {
         assert!(failed.stderr.contains(part), "{part}: {}", failed.stderr);
     }
-    assert_eq!(person.run_json("archive run --dry-run").await["events"], 8);
+    assert_eq!(person.run_json("archive run --dry-run").await["events"], 14);
+    node.until_logged("An administrator's request failed").await;
+}
+
+async fn storage_that_does_not_respond_is_named(site: Arc<TestEnvironment>) {
+    // The kernel accepts the connections, and nothing reads them.
+    let storage = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", storage.local_addr().unwrap());
+    let settings = json!({ "archive": {
+        "destination": "s3://bucket/old", "endpoint": endpoint, "region": "us-east-1", "interval_secs": 0,
+    } });
+    let spec = site.node_spec("data").config(&settings.to_string());
+    let node = spec.env("AWS_ACCESS_KEY_ID", "tests").env("AWS_SECRET_ACCESS_KEY", "tests").start().await;
+    let person = CliUser::with_key(&site, &node, ADMIN_KEY);
+    let (author, _) = append_and_commit(&node, 10).await;
+    until(async || person.run_json(&archive_policy_command(&author)).await["ready_events"] == 9).await;
+
+    let failed = person.run("archive run").await;
+    assert_eq!(failed.code, Some(3), "{}", failed.stderr);
+    for part in ["ARCHIVE_UNAVAILABLE", "the storage did not respond", "this run archived 0 events"] {
+        assert!(failed.stderr.contains(part), "{part}: {}", failed.stderr);
+    }
+    assert_eq!(archived_through(&node).await, 0);
 }
 
 async fn archived_events_are_read_proven_and_backed_up(site: Arc<TestEnvironment>) {
