@@ -74,6 +74,8 @@ pub(crate) enum Benchmark {
     Actions(Options),
     /// Measure the time and memory of writing and verifying audits of 10,000 and 100,000 calls
     Audit(Options),
+    /// Measure calls under a limit on their total, after 1,000 and after a million earlier calls
+    Totals(Options),
     /// Measure the time that guarding adds to an MCP tool that needs no approval
     Mcp(Options),
     /// Measure a StateSet import against ingest, and its memory at 100,000 and a million events
@@ -187,6 +189,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Actions(options) => actions::run(workspace, options),
         Benchmark::Audit(options) => actions::audit::run(workspace, options),
+        Benchmark::Totals(options) => actions::totals::run(workspace, options),
         Benchmark::Mcp(options) => mcp::run(workspace, options),
         Benchmark::Import(options) => import::run(workspace, options),
         Benchmark::Checkpoints(options) => checkpoints::run(workspace, options),

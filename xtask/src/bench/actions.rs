@@ -6,6 +6,7 @@
 
 mod approved_calls;
 pub(super) mod audit;
+pub(super) mod totals;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -244,18 +245,23 @@ impl<'a> ActionsBenchmark<'a> {
                 .replace("client:support", "client:*"),
         )?;
         for line in ["approvals add-person reviewer --roles FINANCE", "apply -f bowline.yaml"] {
-            let mut command = Command::new(&self.binary);
-            command.args(line.split(' ')).current_dir(&folder).env_clear().envs([
-                ("BOWLINE_URL", node.url().as_str()),
-                ("BOWLINE_API_KEY", ADMIN_API_KEY),
-                ("BOWLINE_ORGANIZATION", ORGANIZATION),
-                ("BOWLINE_OUTPUT", "json"),
-                ("PAY_URL", &url(self.receiver_port)),
-                ("PAY_KEY", "bench_payment_key"),
-            ]);
-            run_generator::<Value>(&mut command, line)?;
+            self.run_command(&node, &folder, line)?;
         }
         Ok(node)
+    }
+
+    /// Runs a command as the node's administrator, with the variables of the refund example.
+    fn run_command(&self, node: &BenchNodeProcess, folder: &Path, line: &str) -> Result<()> {
+        let mut command = Command::new(&self.binary);
+        command.args(line.split(' ')).current_dir(folder).env_clear().envs([
+            ("BOWLINE_URL", node.url().as_str()),
+            ("BOWLINE_API_KEY", ADMIN_API_KEY),
+            ("BOWLINE_ORGANIZATION", ORGANIZATION),
+            ("BOWLINE_OUTPUT", "json"),
+            ("PAY_URL", &url(self.receiver_port)),
+            ("PAY_KEY", "bench_payment_key"),
+        ]);
+        run_generator::<Value>(&mut command, line).map(drop)
     }
 
     /// Restate asks GitHub for its latest release even without telemetry, so it runs in a network namespace with only loopback.
