@@ -2,6 +2,7 @@
 //!
 //! A call that is waiting for approval has no job or task, and uses no memory.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ use crate::responses::ActionSettings;
 use crate::send_log::SendLog;
 use crate::tables::calls::CallRow;
 use crate::tables::groups::SharedCallWriteQueues;
-use crate::tables::{actions, calls, documents};
+use crate::tables::{actions, calls, documents, lost_calls};
 use crate::totals::UncountedCallCache;
 use crate::transitions::CallRequestedEvent;
 
@@ -145,6 +146,17 @@ impl NamedActionService {
         self.describe(call).await
     }
 
+    /// Finds the calls that await approval and have evidence from a lost history. Nothing writes that evidence
+    /// to their rows until a person decides, so a list must apply it itself.
+    async fn awaiting_calls_with_evidence(&self, rows: &[CallRow]) -> Result<HashSet<Uuid>, StoreError> {
+        let awaiting = rows.iter().filter(|row| row.state == CallState::AwaitingApproval);
+        let ids: Vec<Uuid> = awaiting.map(|row| row.id).collect();
+        if ids.is_empty() {
+            return Ok(HashSet::new());
+        }
+        lost_calls::calls_with_evidence(&self.engine, &ids).await
+    }
+
     async fn listed_outcome(&self, call: &CallRecord) -> Result<CallOutcomeDetails, StoreError> {
         match call.state {
             CallState::Succeeded => Ok(CallOutcomeDetails::default()),
@@ -242,8 +254,16 @@ impl ActionCallService for NamedActionService {
     }
 
     async fn list(&self, tenant_id: TenantId, filter: CallFilter) -> Result<Vec<NamedActionCall>, CallError> {
+        let rows = calls::list(&self.engine, tenant_id, filter).await?;
+        let with_evidence = self.awaiting_calls_with_evidence(&rows).await?;
         let mut listed = Vec::new();
-        for mut row in calls::list(&self.engine, tenant_id, filter).await? {
+        for mut row in rows {
+            if with_evidence.contains(&row.id) {
+                row.record = match self.load(tenant_id, row.id).await {
+                    Err(CallError::Damaged(_)) => None,
+                    loaded => Some(loaded?),
+                };
+            }
             let Some(call) = row.record.take() else {
                 listed.push(self.describe_damaged(tenant_id, row).await?);
                 continue;

@@ -292,6 +292,11 @@ async fn list(context: &CommandContext, options: ListOptions) -> CommandResult {
             call.action,
             match &call.error {
                 Some(problem) if problem.code == "DAMAGED" => format!("{} (DAMAGED)", call.state.as_str()),
+                Some(problem)
+                    if problem.code == "OUTCOME_UNKNOWN" && call.state == CallState::AwaitingApproval =>
+                {
+                    format!("{} (OUTCOME_UNKNOWN)", call.state.as_str())
+                }
                 _ => call.state.as_str().to_owned(),
             },
             call.caller,

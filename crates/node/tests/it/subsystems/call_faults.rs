@@ -1,8 +1,9 @@
-//! Tests of action calls whose database rows are damaged.
+//! Tests of action calls whose database rows are damaged or outdated by a restore.
 
 use std::sync::Arc;
 
 use bowline_conformance::TestDatabase;
+use bowline_runtime::{Clock as _, SystemClock};
 use bowline_store::sql::sql;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -13,6 +14,7 @@ use super::rig::{InProcessTestNode, text};
 on_both_stores! {
     damaged_call_affects_only_itself,
     damaged_definition_affects_only_itself,
+    list_marks_an_awaiting_call_that_was_sent_in_a_lost_history,
 }
 
 fn request(key: &str) -> Value {
@@ -78,5 +80,28 @@ async fn damaged_definition_affects_only_itself(database: Arc<TestDatabase>) {
     rig.define_action("damaged", &receiver.url(), json!({})).await;
     let id = rig.start_call("damaged", request("1")).await;
     assert_eq!(rig.finished_call(&id).await["state"], "succeeded");
+    rig.stop().await;
+}
+
+async fn list_marks_an_awaiting_call_that_was_sent_in_a_lost_history(database: Arc<TestDatabase>) {
+    let rig = InProcessTestNode::start_with(&database, |config| config.approvals.enabled = true).await;
+    let receiver = RecordingHttpReceiver::start().await;
+    super::actions::require_review(&rig, &receiver).await;
+    let large = |key: &str| json!({ "idempotency_key": key, "arguments": { "amount": 500 } });
+    let sent = rig.start_call("refund", large("sent")).await;
+    let unsent = rig.start_call("refund", large("unsent")).await;
+    let now = SystemClock.now();
+    let evidence = json!({
+        "call_id": sent, "created_at": now, "revision": 5, "changed_at": now, "state": "succeeded", "sent_since": now,
+    });
+    let insert = sql("INSERT INTO lost_calls VALUES ($1, $2, $3)").bind(Uuid::new_v4());
+    let insert = insert.bind(sent.parse::<Uuid>().unwrap()).bind(evidence.to_string());
+    insert.change(&rig.store.engine()).await.unwrap();
+
+    let page = rig.admin.get("/api/v1/calls?state=awaiting_approval").await.success();
+    let listed =
+        |id: &str| page["data"].as_array().unwrap().iter().find(|call| call["id"] == id).unwrap().clone();
+    assert_eq!(listed(&sent)["error"]["code"], "OUTCOME_UNKNOWN", "{page}");
+    assert_eq!(listed(&unsent)["error"], Value::Null, "{page}");
     rig.stop().await;
 }
