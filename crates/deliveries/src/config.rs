@@ -19,7 +19,7 @@ pub struct Config {
     pub workers: usize,
     /// Maximum concurrent deliveries per organization; 0 means four fifths of the workers.
     pub tenant_in_flight_max: usize,
-    /// Maximum concurrent deliveries per host; 0 means four fifths of the workers.
+    /// Maximum concurrent deliveries and calls per host or MCP program; 0 means four fifths of the workers.
     pub destination_in_flight_max: usize,
     /// Successive retry delays in seconds; the last is repeated for any further attempts.
     pub retry_secs: Vec<u64>,
