@@ -1,4 +1,6 @@
 //! Tests of action calls whose database rows are damaged or outdated by a restore.
+//!
+//! The tests write those rows directly, and check through the API that no damage or lost attempt is hidden.
 
 use std::sync::Arc;
 
