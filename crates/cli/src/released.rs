@@ -6,12 +6,11 @@
 
 use clap::{Arg, Command, CommandFactory as _};
 
-/// Reads the lines of one interface list from every release's fixtures.
+/// Reads the lines of one interface list from every recording that has an interface.
 fn read_released_list(list: &str) -> Vec<String> {
     let entries = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures")).unwrap();
-    let folders = entries.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_none());
-    let text: String =
-        folders.map(|path| std::fs::read_to_string(path.join("interface").join(list)).unwrap()).collect();
+    let folders = entries.map(|entry| entry.unwrap().path().join("interface")).filter(|path| path.is_dir());
+    let text: String = folders.map(|path| std::fs::read_to_string(path.join(list)).unwrap()).collect();
     assert!(!text.is_empty());
     // These are forwarded to `bowline-bench`, which has its own test.
     text.lines().filter(|line| !line.starts_with("bowline bench ")).map(str::to_owned).collect()

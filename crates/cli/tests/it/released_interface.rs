@@ -1,20 +1,26 @@
 //! Checks that no released route, response member, setting, variable or metric has disappeared.
 //!
-//! Each check also gets a name that never existed, and must report exactly that name.
+//! Each check also gets a name that never existed, and must report exactly that name. A node on a recording without an
+//! interface is compared with the newest recorded one.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use crate::node::{Node, bowline};
-use crate::released_node::{ReleasedStoreRecording, read_json, read_text, releases};
+use crate::released_node::{FIXTURES, ReleasedStoreRecording, read_json, read_text, releases};
 use crate::site::TestEnvironment;
+
+/// The newest release whose recording has an interface.
+const NEWEST_INTERFACE: &str = "45a44443";
 
 pub(crate) async fn no_released_setting_or_variable_is_missing(site: Arc<TestEnvironment>) {
     let folder = site.path("");
+    let interfaces: BTreeSet<_> = releases().iter().map(|release| release_with_interface(release)).collect();
     let released = |list: &str| {
-        releases().iter().map(|path| read_text(&path.join("interface").join(list))).collect::<String>()
+        interfaces.iter().map(|path| read_text(&path.join("interface").join(list))).collect::<String>()
     };
     let defaults = bowline(&folder, &["config", "dump", "--output", "json"]).await.json(0);
     let canaries = ["indexer.chains[].removed", "line.removed"];
@@ -52,7 +58,8 @@ pub(crate) async fn no_released_setting_or_variable_is_missing(site: Arc<TestEnv
 
 /// Compares the release's OpenAPI and OpenRPC documents with those that the node serves.
 pub(crate) async fn assert_routes(recording: &ReleasedStoreRecording, node: &Node) {
-    for entry in std::fs::read_dir(recording.folder.with_file_name("openapi")).unwrap() {
+    let release = release_with_interface(recording.folder.parent().unwrap());
+    for entry in std::fs::read_dir(release.join("openapi")).unwrap() {
         let file = entry.unwrap().path();
         let (port, path) = match file.file_name().unwrap().to_str().unwrap() {
             "gateway.json.gz" => ("API_PORT", "/openapi.json"),
@@ -103,11 +110,20 @@ pub(crate) async fn missing_metrics(recording: &ReleasedStoreRecording, node: &N
             pages += &recording.api(node, port).get("/metrics").await.text;
         }
     }
-    let released = read_text(&recording.folder.with_file_name("interface/metrics.txt")) + "removed counter\n";
+    let release = release_with_interface(recording.folder.parent().unwrap());
+    let released = read_text(&release.join("interface/metrics.txt")) + "removed counter\n";
     let names = released.lines().map(|line| line.split_once(' ').unwrap().0.to_owned());
     let mut missing: Vec<_> = names.filter(|name| !pages.contains(&format!("# TYPE {name} "))).collect();
     assert_eq!(missing.pop().unwrap(), "removed");
     missing
+}
+
+/// The release's own folder if it has an interface, and otherwise the newest one that does.
+fn release_with_interface(release: &Path) -> PathBuf {
+    match release.join("interface").is_dir() {
+        true => release.to_owned(),
+        false => Path::new(FIXTURES).join(NEWEST_INTERFACE),
+    }
 }
 
 /// Every operation with its query parameters and response members, and every JSON-RPC method.
