@@ -1,19 +1,20 @@
-//! `cargo xtask fixtures`: records the data and the public interface of a release, for compatibility tests.
+//! `cargo xtask fixtures`: records the stored data of a release, for compatibility tests.
 //!
-//! The release is driven only through its command line and its HTTP APIs, so the same recorder works for any
-//! commit. A recording replaces the previous one only after the release itself has reopened it and returned the
-//! data of every subsystem that it has. `fixtures/README.md` describes the files.
+//! The release is driven only through its command line and its HTTP APIs, and must have every subsystem that the
+//! recorder knows. A recording replaces the previous one only after the release itself has reopened it and returned
+//! the data of every subsystem. `fixtures/README.md` describes the files.
 
 mod actions;
 mod cluster;
+#[cfg(test)]
 mod declarations;
 mod files;
 pub(crate) mod http;
-mod interface;
 pub(crate) mod libraries;
 mod manifest;
 mod mock;
 mod process;
+#[cfg(test)]
 mod public_names;
 mod reads;
 mod recording;
@@ -21,7 +22,6 @@ mod release;
 mod session;
 mod subsystems;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -32,10 +32,10 @@ use crate::anvil;
 use crate::bench::builds::{ProductBuild, resolve_commit};
 use crate::postgres::PrivatePostgres;
 use crate::workspace::Workspace;
-use interface::ReleaseInterface;
 use manifest::RecordingManifest;
 use recording::{FixtureRecorder, RecordedStoreKind};
 use release::RecordedRelease;
+use subsystems::ALL_SUBSYSTEMS;
 
 /// The default output folder, relative to the repository root.
 const FOLDER: &str = "fixtures";
@@ -52,9 +52,6 @@ pub(crate) struct Options {
     /// The folder in which the release's folder is created [default: fixtures]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// Only record the public names and signatures of the libraries again, in an existing recording
-    #[arg(long, conflicts_with = "binary")]
-    names_only: bool,
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
@@ -66,9 +63,6 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         "{} exists and is not a recording; remove it or choose another --output",
         destination.display()
     );
-    if options.names_only {
-        return record_names(workspace, &destination).map(|()| true);
-    }
     release::check_namespaces()?;
     let build = match &options.binary {
         Some(binary) => ProductBuild::from_binary(binary)?,
@@ -91,52 +85,23 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     Ok(true)
 }
 
-fn record_names(workspace: &Workspace, recording: &Path) -> Result<()> {
-    let mut manifest: RecordingManifest = files::read_json(&recording.join(manifest::FILE))?;
-    public_names::save(workspace.root(), &manifest.commit, recording)?;
-    if recording.join(libraries::FOLDER).exists() {
-        libraries::save(workspace, &manifest.commit, recording)?;
-    }
-    let checksums = files::checksums(recording)?.into_iter();
-    manifest.files.extend(
-        checksums.filter(|(name, _)| name == public_names::FILE || name.starts_with(libraries::FOLDER)),
-    );
-    files::write_json(&recording.join(manifest::FILE), &manifest)
-}
-
 fn record(workspace: &Workspace, release: &RecordedRelease, scratch: &Path, output: &Path) -> Result<()> {
-    let interface = ReleaseInterface::discover(release, scratch)?;
-    let (present, absent) = subsystems::partition(&interface)?;
-    for subsystem in &absent {
-        eprintln!("This release has no {} subsystem.", subsystem.name);
-    }
-    interface.save(output)?;
-    public_names::save(workspace.root(), &release.commit, output)?;
-    libraries::save(workspace, &release.commit, output)?;
+    let defaults = process::stdout(release.command(scratch).args(["config", "dump", "--output", "json"]))?;
+    subsystems::check_sections(&serde_json::from_slice(&defaults)?)?;
+    let version = process::text(release.command(scratch).arg("--version"))?;
 
     let anvil = anvil::find_or_install(workspace.metadata()?.target_directory.as_std_path())?;
     let postgres = PrivatePostgres::start_for_tests()?;
-    let recorder = FixtureRecorder {
-        release,
-        subsystems: &present,
-        anvil: &anvil,
-        postgres: &postgres,
-        scratch,
-        output,
-    };
-    let mut metrics = BTreeSet::new();
+    let recorder = FixtureRecorder { release, anvil: &anvil, postgres: &postgres, scratch, output };
     for store in RecordedStoreKind::ALL {
-        metrics.extend(recorder.record(store).with_context(|| format!("on {}", store.name()))?);
+        recorder.record(store).with_context(|| format!("on {}", store.name()))?;
     }
-    files::write_lines(&output.join("interface/metrics.txt"), &metrics)?;
     files::reject_paths(output, &[scratch, workspace.root(), &release.binary])?;
 
     let manifest = RecordingManifest {
         commit: release.commit.clone(),
-        version: interface.version,
-        subsystems: present.iter().map(|subsystem| subsystem.name.to_owned()).collect(),
-        absent_subsystems: absent.iter().map(|subsystem| subsystem.name.to_owned()).collect(),
-        absent_programs: interface.absent_programs,
+        version: version.trim().to_owned(),
+        subsystems: ALL_SUBSYSTEMS.iter().map(|subsystem| subsystem.name.to_owned()).collect(),
         files: files::checksums(output)?,
     };
     files::write_json(&output.join(manifest::FILE), &manifest)?;

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use bowline_types::Timestamp;
 use serde_json::{Value, json};
 
 use crate::client::TestApiClient;
@@ -54,6 +55,9 @@ pub(crate) async fn every_release_resumes_its_work(site: Arc<TestEnvironment>) {
         let redirect =
             format!("UPDATE trigger_actions SET config = replace(config, ':{recorded}/', ':{own}/')");
         site.execute_on_store("data", &redirect).await;
+        if let Some(counted_at) = recording.context["totals"]["counted_at"].as_str() {
+            keep_totals_in_their_window(&site, counted_at.parse().unwrap()).await;
+        }
         let node = recording.start("all").await;
         let api = recording.api(&node, "API_PORT");
         let administrator = recording.administrator(&site, &node);
@@ -118,6 +122,9 @@ pub(crate) async fn every_release_resumes_its_work(site: Arc<TestEnvironment>) {
         if recording.context.get("stories").is_some() {
             finish_stories(&site, &recording, &node).await;
             resend_inbound_event(&recording, &node).await;
+        }
+        if let Some(open_call) = recording.context["totals"]["open_call"].as_str() {
+            assert_totals_count_recorded_calls(&api, open_call).await;
         }
         // The OpenAPI documents do not list the members that subsystems add.
         for path in ["/status", "/health/detailed"] {
@@ -231,6 +238,39 @@ async fn resend_inbound_event(recording: &ReleasedStoreRecording, node: &Node) {
             count
         );
     }
+}
+
+/// Moves the recorded sums forward in time once they are half a year old, because a total's window is at most a year.
+/// It runs before any migration, so it depends only on the released tables.
+async fn keep_totals_in_their_window(site: &TestEnvironment, counted_at: Timestamp) {
+    // This is 194 days, and a multiple of every bucket's width.
+    const STEP_SECS: i64 = 1 << 24;
+    let now_secs = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+    let shift_secs = (now_secs - counted_at.micros() / 1_000_000) / STEP_SECS * STEP_SECS;
+    let shift_micros = shift_secs * 1_000_000;
+    let sql = format!(
+        "UPDATE call_totals SET bucket = bucket + {shift_secs};
+         UPDATE counted_calls SET counted_at = counted_at + {shift_micros}"
+    );
+    site.execute_on_store("data", &sql).await;
+}
+
+/// The action `credit` needs approval above 100 per order. The order `settled` has succeeded calls of 60 and a cancelled one,
+/// and the order `open` has a call of 200 that awaits approval.
+async fn assert_totals_count_recorded_calls(api: &TestApiClient, open_call: &str) {
+    let needs_approval = async |order: &str, amount: u32| {
+        let arguments = json!({"order": order, "amount": amount});
+        let request = json!({"arguments": arguments, "idempotency_key": format!("{order}-{amount}")});
+        let response = api.post("/api/v1/actions/credit/calls", request.to_string()).await;
+        assert!(response.status < 300, "{response:?}");
+        response.body()["data"]["state"] == "awaiting_approval"
+    };
+    assert!(!needs_approval("settled", 40).await, "the total is above 60");
+    assert!(needs_approval("settled", 1).await, "the total is below 60");
+
+    assert!(needs_approval("open", 1).await, "the open call is not in its total");
+    api.post(&format!("/api/v1/calls/{open_call}/cancel"), "{}").await.json();
+    assert!(!needs_approval("open", 99).await, "the cancelled call is still in its total");
 }
 
 /// Waits until there are no findings, and prints them whenever they change.
