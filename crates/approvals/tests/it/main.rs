@@ -51,7 +51,6 @@ bowline_conformance::conformance! {
         imported_address_enables_mail_unless_sender_was_removed,
         whoever_must_act_next_is_notified,
         security_notice_does_not_delay_the_next_message,
-        truncated_message_includes_a_notice,
         damaged_rows_do_not_stop_notifications,
         failing_digests_do_not_starve_other_organizations,
     }
@@ -71,8 +70,6 @@ bowline_conformance::conformance! {
         logins_are_compared_in_normal_form,
         invitation_can_be_accepted_only_once,
         wallet_challenge_can_be_used_only_once,
-        wallet_signature_is_bound_to_one_decision,
-        wallet_only_transition_rejects_other_methods,
     }
     time {
         deadlines_apply_once_across_concurrent_processes,
@@ -92,5 +89,20 @@ bowline_conformance::conformance! {
         signature_is_rejected_after_state_is_reentered,
         proof_verification_detects_changes_and_omissions,
         proof_omits_anchors_removed_by_a_reorg,
+    }
+}
+
+/// Tests whose subject does not depend on the engine. The tests above run their SQL on PostgreSQL.
+mod sqlite_only {
+    bowline_conformance::conformance! {
+        bowline_store::DatabaseSchema::with(&[bowline_approvals::tables::MIGRATIONS, bowline_deliveries::tables::MIGRATIONS]);
+        Sqlite:
+        messages {
+            truncated_message_includes_a_notice,
+        }
+        people {
+            wallet_signature_is_bound_to_one_decision,
+            wallet_only_transition_rejects_other_methods,
+        }
     }
 }

@@ -17,8 +17,12 @@ use crate::site::{TestEnvironment, closed_url};
 on_both! {
     apply_dry_run {
         quota_checks_count_the_whole_file,
-        the_node_validates_definitions_and_permissions,
         a_named_action_needs_a_usable_workflow,
+    }
+
+    ; Sqlite:
+    apply_dry_run {
+        the_node_validates_definitions_and_permissions,
     }
 }
 

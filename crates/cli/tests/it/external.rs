@@ -3,24 +3,16 @@
 //! Files that register the tests of one subsystem keep such tests in an `external` module of their own.
 
 on_both! {
-    stateset {
-        the_embedded_client_pushes_and_pulls,
-    }
     inbound {
         authentic_messages_are_appended_once,
     }
     approvals {
         a_purchase_is_approved_and_proven,
     }
-    agents_tools {
-        the_official_mcp_client_calls_agents,
-    }
     approvals_identity {
-        only_verified_provider_email_is_accepted,
         openid_works_with_each_algorithm_and_client_authentication,
     }
     console_sso {
-        only_granted_people_sign_in,
         a_session_follows_the_current_grants,
     }
     approvals_faults {
@@ -69,6 +61,20 @@ on_both! {
     backups {
         s3_backups_behave_like_directory_backups,
     }
+
+    ; Sqlite:
+    stateset {
+        the_embedded_client_pushes_and_pulls,
+    }
+    agents_tools {
+        the_official_mcp_client_calls_agents,
+    }
+    approvals_identity {
+        only_verified_provider_email_is_accepted,
+    }
+    console_sso {
+        only_granted_people_sign_in,
+    }
 }
 
 tests! { Sqlite:
@@ -90,6 +96,7 @@ tests! { Sqlite:
         narrow_light_console_screens_are_accessible,
         wide_dark_console_screens_are_accessible,
         user_completes_common_tasks_in_console,
+        console_types_are_current,
         console_forms_submit_the_displayed_values,
         long_lived_console_tab_keeps_working,
         an_approver_decides_in_the_console,

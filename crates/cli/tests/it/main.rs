@@ -177,7 +177,18 @@ macro_rules! tests {
     };
 }
 
+/// Registers tests on both engines. Those after `; Sqlite:` run on SQLite only, because their subject does not
+/// depend on the engine and other tests run their SQL on PostgreSQL.
 macro_rules! on_both {
+    ($($file:ident { $($name:ident,)* })* ; Sqlite: $($sqlite_only:tt)*) => {
+        mod sqlite {
+            tests! { Sqlite: $($file { $($name,)* })* $($sqlite_only)* }
+        }
+
+        mod postgres {
+            tests! { Postgres: $($file { $($name,)* })* }
+        }
+    };
     ($($tests:tt)*) => {
         mod sqlite {
             tests! { Sqlite: $($tests)* }
@@ -244,14 +255,12 @@ on_both! {
     }
     apply {
         apply_validates_the_whole_file_before_writing_and_is_idempotent,
-        apply_preserves_yaml_values_exactly_or_rejects_the_file,
     }
     native_actions {
         loops_invalid_events_and_overspending_become_dead_letters,
         agents_receive_events_and_act_within_their_grants,
     }
     node_events {
-        clients_cannot_use_the_nodes_stores_and_signers,
         only_the_nodes_events_are_signed_by_the_node,
     }
     stories {
@@ -260,8 +269,6 @@ on_both! {
     }
     saved_files {
         a_resaved_export_verifies_and_imports,
-        append_warns_of_ignored_fields_and_csv_output_escapes_spreadsheet_formulas,
-        triggers_and_schemas_can_be_yaml,
     }
     schema_changes {
         a_node_runs_on_the_expanded_schema_of_the_next_release,
@@ -315,7 +322,6 @@ on_both! {
     approvals_customers {
         only_the_assigned_customer_can_confirm_and_the_customer_cannot_approve,
         customer_can_reject_a_request_or_be_replaced_by_another_customer,
-        legacy_routes_keep_their_meaning,
     }
     approvals_recordings {
         an_approval_is_recorded_once_across_a_crash,
@@ -334,7 +340,6 @@ on_both! {
         a_blocked_request_is_reported_and_an_administrator_resolves_it,
         the_documented_template_routes_by_manager_department_and_amount,
         reassigned_approver_counts_as_one_vote_for_one_approval_rule,
-        an_api_key_changes_only_its_own_requests,
         stale_edits_fail_with_version_conflict,
     }
     approvals_permissions {
@@ -345,7 +350,6 @@ on_both! {
         administrators_set_managers_and_delegations,
     }
     approvals_cli {
-        decision_must_match_the_subcommand_and_the_request_version_last_shown,
         approval_requests_have_typed_fields_and_are_created_idempotently,
     }
     approvals_lists {
@@ -386,12 +390,10 @@ on_both! {
         admin_tool_operates_directly_on_database,
     }
     roles {
-        node_starts_with_any_one_role_omitted,
         migrations_are_listed_while_a_node_runs,
     }
     triggers_api {
         triggers_are_created_updated_and_deleted,
-        trigger_validation_errors_name_the_field,
         cli_creates_tests_and_deletes_a_trigger,
     }
     endpoints {
@@ -401,7 +403,6 @@ on_both! {
         event_is_delivered_and_the_delivery_is_reported,
         a_requests_trace_reaches_its_webhook,
         deliveries_sharing_a_dedup_key_stay_in_order_across_triggers_and_retries,
-        missing_certificates_pause_jobs_and_are_logged,
         an_endpoints_breaker_is_listed_and_closed,
     }
     triggers_queue {
@@ -414,6 +415,36 @@ on_both! {
     backups {
         backup_under_load_restores_and_accepts_appends,
         an_administrator_makes_and_verifies_a_backup_over_the_api,
+    }
+
+    ; Sqlite:
+    apply {
+        apply_preserves_yaml_values_exactly_or_rejects_the_file,
+    }
+    node_events {
+        clients_cannot_use_the_nodes_stores_and_signers,
+    }
+    saved_files {
+        append_warns_of_ignored_fields_and_csv_output_escapes_spreadsheet_formulas,
+        triggers_and_schemas_can_be_yaml,
+    }
+    approvals_customers {
+        legacy_routes_keep_their_meaning,
+    }
+    approvals_decisions {
+        an_api_key_changes_only_its_own_requests,
+    }
+    approvals_cli {
+        decision_must_match_the_subcommand_and_the_request_version_last_shown,
+    }
+    roles {
+        node_starts_with_any_one_role_omitted,
+    }
+    triggers_api {
+        trigger_validation_errors_name_the_field,
+    }
+    triggers_delivery {
+        missing_certificates_pause_jobs_and_are_logged,
     }
 }
 

@@ -8,10 +8,14 @@ on_both! {
     }
     agents_tools {
         tool_secrets_authenticate_but_are_never_exposed,
-        update_changes_only_specified_manifest_fields,
     }
     backups {
         backup_includes_agent_state_and_mailboxes,
+    }
+
+    ; Sqlite:
+    agents_tools {
+        update_changes_only_specified_manifest_fields,
     }
 }
 

@@ -2,7 +2,6 @@
 
 on_both! {
     casper {
-        casper_sidecar_binary_name_and_config_work,
         a_casper_contracts_message_fires_a_trigger,
     }
     casper_faults {
@@ -16,6 +15,11 @@ on_both! {
     }
     casper_prune {
         old_payloads_are_removed_while_a_sidecar_runs,
+    }
+
+    ; Sqlite:
+    casper {
+        casper_sidecar_binary_name_and_config_work,
     }
 }
 

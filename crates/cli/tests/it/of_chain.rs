@@ -2,9 +2,6 @@
 //! module is about EVM chains.
 
 on_both! {
-    chain_authoring {
-        a_simulation_is_traced_and_runs_as_the_signer,
-    }
     chain_commands {
         cli_deploys_calls_and_proves_a_contract,
     }
@@ -19,6 +16,11 @@ on_both! {
     }
     chain_triggers {
         a_contracts_event_fires_a_trigger,
+    }
+
+    ; Sqlite:
+    chain_authoring {
+        a_simulation_is_traced_and_runs_as_the_signer,
     }
 }
 

@@ -28,7 +28,6 @@ bowline_conformance::conformance! {
     crate::tables::schema();
     endpoints {
         endpoint_can_be_created_updated_and_deleted,
-        endpoint_validation_errors_name_endpoint_fields,
         endpoint_receives_subscribed_and_forwarded_events,
         gone_endpoint_keeps_its_pending_jobs,
         endpoint_guide_examples_are_accepted,
@@ -39,9 +38,6 @@ bowline_conformance::conformance! {
     handle {
         trigger_can_be_created_updated_and_deleted,
         trigger_guide_examples_are_accepted,
-        trigger_with_unknown_registry_is_rejected,
-        event_type_unknown_to_registry_is_rejected,
-        validation_errors_name_the_invalid_fields,
         legacy_out_of_range_priority_is_clamped,
         conditions_and_actions_keep_their_ids,
         action_stays_disabled_until_it_is_updated,
@@ -94,8 +90,26 @@ bowline_conformance::conformance! {
         backtest_accounts_for_following_events,
         backtest_discards_follow_ups_that_no_watch_needs,
         backtest_evaluates_remined_event_at_its_new_position,
-        follow_up_type_unknown_to_contract_is_rejected,
-        not_followed_by_config_is_validated,
+    }
+}
+
+/// Tests whose subject does not depend on the engine. The tests above run their SQL on PostgreSQL.
+mod sqlite_only {
+    bowline_conformance::conformance! {
+        crate::tables::schema();
+        Sqlite:
+        endpoints {
+            endpoint_validation_errors_name_endpoint_fields,
+        }
+        handle {
+            trigger_with_unknown_registry_is_rejected,
+            event_type_unknown_to_registry_is_rejected,
+            validation_errors_name_the_invalid_fields,
+        }
+        watches {
+            follow_up_type_unknown_to_contract_is_rejected,
+            not_followed_by_config_is_validated,
+        }
     }
 }
 
