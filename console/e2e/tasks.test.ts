@@ -9,7 +9,6 @@ import type { Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { type Browser, button, open, openBrowser, PLAIN_HOST, signIn, told } from "./browser";
 import { proxy, repositoryFile, until } from "./neighbours";
-import { documentsOf, GENERATED, typesOf } from "./openapi";
 import { PASSWORD, purchase, type Site, startSite, U64_MAX } from "./site";
 
 let site: Site;
@@ -389,11 +388,4 @@ test("an invited person requests, documents and comments, takes a rejected reque
   await heading("Purchase version 2");
   await confirm("Retire");
   await row("Things for the office").getByText("retired").waitFor();
-});
-
-test("the generated types are those of the node's description", async () => {
-  for (const [name, document] of await documentsOf(site)) {
-    const isSame = readFileSync(new URL(name, GENERATED), "utf8") === (await typesOf(document));
-    expect(isSame, `${name} is stale: run \`cargo xtask console --types\``).toBe(true);
-  }
 });

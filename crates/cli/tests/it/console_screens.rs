@@ -46,6 +46,10 @@ pub(crate) async fn an_operator_follows_stories_in_the_console(site: Arc<TestEnv
     run(&site, "stories").await;
 }
 
+pub(crate) async fn console_types_are_current(site: Arc<TestEnvironment>) {
+    run(&site, "types").await;
+}
+
 /// The process group of the test runner and the nodes that it started. All of them are killed on drop.
 struct ProcessGroup(u32);
 
