@@ -9,7 +9,6 @@ use bowline_terminal::output;
 use clap::Args;
 use clap_complete::{Shell, generate};
 
-/// The arguments of `bowline completions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Install it, then open a new shell:

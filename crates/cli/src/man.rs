@@ -11,7 +11,6 @@ use bowline_terminal::output;
 use clap::{Args, Command};
 use clap_mangen::Man;
 
-/// `bowline man`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example: install the pages for yourself, and read one:

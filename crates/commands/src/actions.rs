@@ -22,7 +22,6 @@ use crate::apply::ApprovalRule;
 use crate::calls::{self, WaitArgs};
 use crate::triggers::{OrganizationArgs, call_with_organization, list_with_organization};
 
-/// `bowline actions`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -30,6 +29,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// List named actions
     List(OrganizationArgs),

@@ -34,7 +34,6 @@ use self::api::{AgentApiClient, OrganizationArgs};
 pub(crate) use self::dead_letters::list_dead_letters;
 use self::lifecycle::AgentArg;
 
-/// `bowline agent`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -44,6 +43,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 enum Command {
     /// Create an agent project from a template

@@ -18,8 +18,8 @@ use clap::{Args, Subcommand};
 
 const PATH: [&str; 3] = ["api", "v1", "anchors"];
 
-/// `bowline anchors`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the anchoring status and the first problem; exit 1 if there is one
     Status,
@@ -40,7 +40,7 @@ pub(crate) enum Command {
     DeployContract(deploy::Options),
 }
 
-/// One commitment.
+// One commitment.
 #[derive(Debug, Args)]
 pub(crate) struct CommitmentArg {
     /// The commitment's id

@@ -47,7 +47,6 @@ use self::inventory::{AppliedResourceInventory, OrphanedResource};
 use self::quotas::PlannedQuotaUsage;
 use self::variables::ExpandedVariables;
 
-/// `bowline apply`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The YAML, JSON or TOML file, or - for standard input; ${NAME} inserts an environment variable

@@ -50,7 +50,6 @@ const API_PREFIX: [&str; 2] = ["api", "v1"];
 /// The conventional `approvals.address`.
 const SEPARATE_LISTENER_URL: &str = "http://127.0.0.1:3001";
 
-/// `bowline approvals`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -59,7 +58,7 @@ pub(crate) struct Options {
     command: Command,
 }
 
-/// The approvals API address and the organization.
+// The approvals API address and the organization.
 #[derive(Debug, Args)]
 struct ApprovalsConnectionArgs {
     /// The approvals API address [default: /approvals below --url if the node serves it, or else http://127.0.0.1:3001]
@@ -74,8 +73,9 @@ struct ApprovalsConnectionArgs {
     signing_key: Option<PathBuf>,
 }
 
-/// Approval commands.
+// Approval commands.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     #[command(flatten)]
     People(people::Command),
@@ -171,7 +171,7 @@ enum Command {
     },
 }
 
-/// Pagination options.
+// Pagination options.
 #[derive(Debug, Default, Args)]
 struct ApprovalPageArgs {
     /// Maximum number of items, 1 to 100 [default: 20]

@@ -23,8 +23,8 @@ use serde_json::json;
 /// the other uses the idle core.
 const CONCURRENT_STREAMS_MAX: usize = 2;
 
-/// `bowline archive`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Replace the policy of a stream or an organization: how much stays in the database
     Policy(PolicyOptions),
@@ -42,7 +42,6 @@ pub(crate) enum Command {
     Verify(ArchiveFilterArgs),
 }
 
-/// `bowline archive policy`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("limit").required(true).multiple(true))]
 #[command(
@@ -68,7 +67,7 @@ pub(crate) struct PolicyOptions {
     dry_run: bool,
 }
 
-/// The streams that a command applies to.
+// The streams that a command applies to.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct ArchiveFilterArgs {
     /// Only this tenant [default: all]

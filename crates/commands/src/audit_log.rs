@@ -9,7 +9,6 @@ use bowline_terminal::output;
 use bowline_types::TenantId;
 use clap::Args;
 
-/// `bowline audit-log`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Only actions on this subject, such as a trigger id

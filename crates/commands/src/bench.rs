@@ -11,7 +11,6 @@ use clap::Args;
 
 const PROGRAM: &str = "bowline-bench";
 
-/// `bowline bench`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The arguments of bowline-bench; `bowline bench help` lists them

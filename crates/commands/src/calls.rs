@@ -21,14 +21,13 @@ use crate::triggers::{OrganizationArgs, call_with_organization, list_with_organi
 const POLL_SECS_MAX: u64 = 20;
 const REASON_CHARS_MAX: usize = 400;
 
-/// `bowline calls`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
     command: Command,
 }
 
-/// Whether and how long a command waits for its call.
+// Whether and how long a command waits for its call.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct WaitArgs {
     /// Wait until the call ends, and exit with 0 only if it succeeded
@@ -40,6 +39,7 @@ pub(crate) struct WaitArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// List calls, newest first
     List(ListOptions),

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 
 use crate::line::tail::{self, EventArgs};
 
-/// `bowline casper`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the network's nodes, its blocks on the line, and the missing ones
     Status,

@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 
 const CENSUS_PATH: [&str; 3] = ["api", "v1", "census"];
 
-/// `bowline census`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show a stream's event count by type
     List(ListOptions),
@@ -19,7 +19,6 @@ pub(crate) enum Command {
     Rebuild,
 }
 
-/// `bowline census list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]

@@ -27,8 +27,8 @@ use clap::Subcommand;
 pub(crate) use self::bridge::list_dead_letters;
 pub(crate) use self::show::explain_transaction;
 
-/// `bowline chain`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum Command {
     /// Show the chain's progress and anything blocking it

@@ -17,6 +17,7 @@ use clap::Subcommand;
 /// The commands for EVM chains.
 #[cfg(feature = "triggers")]
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the progress of the indexed chains
     #[command(subcommand)]

@@ -34,8 +34,8 @@ const ACCEPT_WAIT: Duration = Duration::from_secs(20);
 /// of a page.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// `bowline checkpoints`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the log's size, keys and witnesses
     Status,
@@ -65,7 +65,7 @@ pub(crate) enum Command {
     },
 }
 
-/// The options of commands that can add a checkpoint to their file.
+// The options of commands that can add a checkpoint to their file.
 #[derive(Debug, Clone, Copy, Args)]
 #[group(skip)]
 pub(crate) struct CheckpointArgs {

@@ -25,8 +25,8 @@ const PATH: [&str; 3] = ["api", "v1", "consumers"];
 /// The maximum length in characters of the explanation for an empty batch, which lists the filters.
 const EMPTY_REASON_CHARS_MAX: usize = 400;
 
-/// `bowline consumers`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create a consumer for a stream
     Create(CreateOptions),
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Follow(follow::Options),
 }
 
-/// A consumer by its name.
+// A consumer by its name.
 #[derive(Debug, Args)]
 struct ConsumerArgs {
     /// The consumer's name
@@ -55,7 +55,6 @@ struct ConsumerArgs {
     tenant: Option<TenantId>,
 }
 
-/// `bowline consumers create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateOptions {
     /// Its name: letters, digits, `.`, `-` and `_`
@@ -77,7 +76,6 @@ pub(crate) struct CreateOptions {
     entity_id: Option<String>,
 }
 
-/// `bowline consumers list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// The tenant [default: the saved tenant]
@@ -88,7 +86,6 @@ pub(crate) struct ListOptions {
     store: Option<Uuid>,
 }
 
-/// `bowline consumers next`.
 #[derive(Debug, Args)]
 pub(crate) struct NextOptions {
     #[command(flatten)]
@@ -100,7 +97,7 @@ pub(crate) struct NextOptions {
     wait: u64,
 }
 
-/// Batch limits.
+// Batch limits.
 #[derive(Debug, Clone, Copy, Args)]
 struct BatchArgs {
     /// Maximum number of events
@@ -111,7 +108,6 @@ struct BatchArgs {
     lease: u64,
 }
 
-/// `bowline consumers ack`.
 #[derive(Debug, Args)]
 pub(crate) struct AckOptions {
     #[command(flatten)]
@@ -124,7 +120,6 @@ pub(crate) struct AckOptions {
     number: u64,
 }
 
-/// `bowline consumers reset`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetOptions {
     #[command(flatten)]
@@ -134,7 +129,6 @@ pub(crate) struct ResetOptions {
     to: Value,
 }
 
-/// `bowline consumers delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteOptions {
     #[command(flatten)]

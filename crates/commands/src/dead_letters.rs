@@ -26,8 +26,8 @@ const PAGE_SIZE: u64 = 100;
 /// The maximum number of characters of an error in a table.
 const PROBLEM_CHARS_MAX: usize = 80;
 
-/// `bowline dead-letters`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List dead letters, newest first
     List(ListOptions),
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     Delete(DeleteOptions),
 }
 
-/// Dead letter filters.
+// Dead letter filters.
 #[derive(Debug, Default, Args)]
 pub(crate) struct DeadLetterFilterArgs {
     #[command(flatten)]
@@ -55,7 +55,6 @@ pub(crate) struct DeadLetterFilterArgs {
     follower: Option<String>,
 }
 
-/// `bowline dead-letters list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// Which dead letters to list
@@ -96,14 +95,13 @@ pub(crate) struct DeadLetterPageRequest {
     pub(crate) cursor: Option<String>,
 }
 
-/// `bowline dead-letters show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowOptions {
     /// The dead letter id
     id: IdArg,
 }
 
-/// `bowline dead-letters retry` and `delete`.
+// `bowline dead-letters retry` and `delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeadLetterBulkOptions {
     /// The dead letter ids
@@ -116,7 +114,6 @@ pub(crate) struct DeadLetterBulkOptions {
     filter: DeadLetterFilterArgs,
 }
 
-/// `bowline dead-letters delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteOptions {
     #[command(flatten)]

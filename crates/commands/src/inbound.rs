@@ -21,7 +21,6 @@ use crate::triggers::{OrganizationArgs, call_with_organization};
 /// The read limit for a secret file. It exceeds what the server accepts, so a truncated secret is rejected.
 const SECRET_FILE_BYTES_MAX: u64 = 4_096;
 
-/// `bowline inbound`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -29,6 +28,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// List sources and their URLs
     List(OrganizationArgs),

@@ -24,7 +24,6 @@ const FILES: [(&str, &str); 5] = [
     (".gitignore", "/.env\n/bowline.log\n/data\n"),
 ];
 
-/// `bowline init`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The project's folder, which is created if necessary

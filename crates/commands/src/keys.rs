@@ -8,8 +8,9 @@ use bowline_terminal::context::{CommandContext, block_on};
 use bowline_terminal::exit::CommandResult;
 use clap::Subcommand;
 
-/// Key management commands.
+// Key management commands.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 pub(crate) enum Command {
     /// Manage agent keys and the node's own keys

@@ -2,6 +2,9 @@
 //!
 //! This file only dispatches to them. Public items are those that the demos and the legacy-compatible
 //! programs reuse.
+//!
+//! Commands are deferred, so a process builds only the options of the one that it runs. A deferred command would take its
+//! description from the doc comment of its options' type, so those types have ordinary comments.
 
 #![allow(missing_docs, reason = "clap would turn a doc comment on an option into help text")]
 
@@ -51,8 +54,8 @@ use bowline_terminal::context::{CommandContext, block_on};
 use bowline_terminal::exit::CommandResult;
 use clap::Subcommand;
 
-/// The commands of this crate.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(
     private_interfaces,
     reason = "other crates parse and run these commands, but never name their options"

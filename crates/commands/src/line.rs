@@ -18,8 +18,9 @@ use bowline_terminal::context::{CommandContext, block_on};
 use bowline_terminal::exit::CommandResult;
 use clap::Subcommand;
 
-/// Commands for the event log.
+// Commands for the event log.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Sign events and append them to a stream
     Append(append::Options),

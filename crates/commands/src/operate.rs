@@ -18,8 +18,8 @@ use bowline_terminal::context::{CommandContext, block_on};
 use bowline_terminal::exit::CommandResult;
 use clap::Subcommand;
 
-/// Commands that run and maintain a node.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(
     private_interfaces,
     reason = "other crates parse and run these commands, but never name their options"

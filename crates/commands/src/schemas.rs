@@ -16,8 +16,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-/// `bowline schemas`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Register a schema as the next version of its event type
     #[command(name = "create", alias = "put")]
@@ -34,7 +34,6 @@ pub(crate) enum Command {
     Delete(DeleteOptions),
 }
 
-/// `bowline schemas create`.
 #[derive(Debug, Args)]
 pub(crate) struct PutOptions {
     /// The file with the JSON Schema, or - for standard input
@@ -54,7 +53,6 @@ pub(crate) struct PutOptions {
     tenant: Option<TenantId>,
 }
 
-/// `bowline schemas list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// Only schemas for this event type
@@ -68,7 +66,7 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// Selects a schema by its ID.
+// Selects a schema by its ID.
 #[derive(Debug, Args)]
 pub(crate) struct SchemaIdOptions {
     /// The schema's id
@@ -76,7 +74,6 @@ pub(crate) struct SchemaIdOptions {
     id: SchemaId,
 }
 
-/// `bowline schemas delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteOptions {
     #[command(flatten)]
@@ -85,7 +82,6 @@ pub(crate) struct DeleteOptions {
     sure: YesArgs,
 }
 
-/// `bowline schemas status`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusOptions {
     /// The schema's id
@@ -96,7 +92,6 @@ pub(crate) struct StatusOptions {
     status: String,
 }
 
-/// `bowline schemas validate`.
 #[derive(Debug, Args)]
 pub(crate) struct ValidateOptions {
     /// The file with the payload, or - for standard input

@@ -23,7 +23,6 @@ use crate::step_ids;
 /// The longest wait of a single long-poll request, in seconds.
 const POLL_SECS: u64 = 10;
 
-/// `bowline stories`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -34,6 +33,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// List stories, newest first; `--status needs_attention` finds failed work
     List(ListOptions),

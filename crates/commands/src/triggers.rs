@@ -15,8 +15,9 @@ use clap::{Args, Subcommand};
 pub(crate) use self::deliveries::list_dead_letters;
 pub(crate) use self::rules::{call_with_organization, list_with_organization};
 
-/// Commands for triggers and their deliveries.
+// Commands for triggers and their deliveries.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Manage triggers, which run actions when events match conditions
     #[command(subcommand)]
@@ -35,7 +36,7 @@ pub(crate) enum Command {
 /// The header that names the organization of a request.
 const ORGANIZATION_HEADER: &str = "x-organization-id";
 
-/// The organization of a request.
+// The organization of a request.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct OrganizationArgs {
     /// The organization [default: the key's own; with an administrator's key, this machine's, or all in lists that span organizations]

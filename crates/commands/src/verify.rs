@@ -29,8 +29,8 @@ use bowline_verify::{Error, ErrorCode};
 use bowline_ves::erasure::Erasure;
 use clap::Subcommand;
 
-/// `bowline verify`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Check every hash, signature, receipt, number and root of an export
     Export(export::Options),

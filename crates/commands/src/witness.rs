@@ -32,7 +32,6 @@ use crate::operate::serve::{install_logs, stop_signal};
 /// The maximum response size, which exceeds the largest page of statements.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// `bowline witness`.
 #[derive(Debug, Args)]
 #[command(
     subcommand_negates_reqs = true,
@@ -67,6 +66,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// Show the witness's key, logs, monitored stream heads and alarms; exits with 1 while an alarm is open
     Status,

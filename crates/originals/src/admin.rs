@@ -27,9 +27,10 @@ use serde_json::json;
 /// The tool's name.
 pub const TOOL_NAME: &str = "stateset-sequencer-admin";
 
-/// `bowline admin`: all remaining arguments are passed to the tool.
+// `bowline admin`: all remaining arguments are passed to the tool.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
+#[allow(missing_docs, reason = "clap would turn a doc comment into help text")]
 pub struct Options {
     /// A command of `stateset-sequencer-admin` with its options; `bowline admin help` lists them
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]

@@ -51,8 +51,9 @@ pub struct GlobalArgs {
     pub quiet: bool,
 }
 
-/// The stream; omitted ids default to those that `append` saved in DATA/cli.json.
+// The stream; omitted ids default to those that `append` saved in DATA/cli.json.
 #[derive(Debug, Clone, Copy, Default, Args)]
+#[allow(missing_docs, reason = "clap would turn a doc comment into help text")]
 pub struct StreamArgs {
     /// The stream's tenant
     #[arg(long, value_name = "UUID")]

@@ -11,8 +11,9 @@ use crate::context::CommandContext;
 use crate::exit::CommandError;
 use crate::output;
 
-/// The flag of commands that delete.
+// The flag of commands that delete.
 #[derive(Debug, Clone, Copy, Args)]
+#[allow(missing_docs, reason = "clap would turn a doc comment into help text")]
 pub struct YesArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]

@@ -32,7 +32,7 @@ const ORGANIZATION_HEADER: &str = "x-organization-id";
 /// The page size used when a command fetches an entire list.
 pub const PAGE_SIZE: usize = 100;
 
-/// The organization that owns the agents.
+// The organization that owns the agents.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct OrganizationArgs {
     /// The organization [default: the API key's, or the saved one with an administrator's key]

@@ -34,8 +34,8 @@ use crate::agents::units::MISSING_PLACEHOLDER;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// `caxton cluster`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// List the nodes
     Members,
@@ -107,7 +107,6 @@ pub enum Command {
     },
 }
 
-/// `bowline cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(subcommand)]

@@ -21,8 +21,8 @@ use crate::dead_letters::DeadLetterPageRequest;
 
 const DEFAULT_LIMIT: u64 = 20;
 
-/// `bowline agent letters`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// List dead letters, newest first
     List(ListOptions),
@@ -39,7 +39,6 @@ pub enum Command {
     },
 }
 
-/// `bowline agent letters list`.
 #[derive(Debug, Args)]
 pub struct ListOptions {
     /// Only dead letters addressed to this agent
@@ -53,7 +52,7 @@ pub struct ListOptions {
     cursor: Option<String>,
 }
 
-/// The dead letters to act on.
+// The dead letters to act on.
 #[derive(Debug, Args)]
 pub struct DeadLetterSelectionArgs {
     /// The message ids of the dead letters

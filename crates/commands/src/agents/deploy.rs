@@ -35,7 +35,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// `bowline agent deploy`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A new name creates an agent; an existing name deploys its next version. --manifest replaces the whole manifest;
@@ -68,7 +67,6 @@ pub struct Options {
     pub target_node: Option<String>,
 }
 
-/// `bowline agent deployments`.
 #[derive(Debug, Args)]
 pub struct ListOptions {
     /// The deployment to show [default: all]

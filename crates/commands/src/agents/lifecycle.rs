@@ -18,14 +18,14 @@ use super::contents;
 use super::messages::{MessageRequestBody, parse_content};
 use super::units::parse_duration;
 
-/// One agent.
+// One agent.
 #[derive(Debug, Args)]
 pub struct AgentArg {
     /// The agent's name or id
     pub agent: String,
 }
 
-/// Agents selected by name or by filter.
+// Agents selected by name or by filter.
 #[derive(Debug, Args)]
 pub struct AgentSelectionArgs {
     /// The agents' names or ids
@@ -40,7 +40,6 @@ pub struct AgentSelectionArgs {
     inactive_for: Option<Duration>,
 }
 
-/// `bowline agent disable`.
 #[derive(Debug, Args)]
 pub struct DisableOptions {
     #[command(flatten)]
@@ -53,7 +52,6 @@ pub struct DisableOptions {
     drain: bool,
 }
 
-/// `bowline agent delete`.
 #[derive(Debug, Args)]
 pub struct DeleteOptions {
     #[command(flatten)]
@@ -63,7 +61,6 @@ pub struct DeleteOptions {
     force: bool,
 }
 
-/// `bowline agent invoke`.
 #[derive(Debug, Args)]
 pub struct InvokeOptions {
     #[command(flatten)]
@@ -91,7 +88,6 @@ pub struct InvokeOptions {
     idempotency_key: Option<String>,
 }
 
-/// `bowline agent restart`.
 #[derive(Debug, Args)]
 pub struct RestartOptions {
     #[command(flatten)]
@@ -101,7 +97,6 @@ pub struct RestartOptions {
     pub discard_state: bool,
 }
 
-/// `bowline agent rollback`.
 #[derive(Debug, Args)]
 pub struct RollbackOptions {
     #[command(flatten)]

@@ -30,7 +30,6 @@ use super::units::{format_cell, format_millis, parse_duration};
 
 pub type HopList = ApiResponseEnvelope<Vec<MessageHopResponse>>;
 
-/// `bowline message`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -40,6 +39,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// Send a message to an agent, or to those with a capability
     Send {
@@ -59,7 +59,6 @@ enum Command {
     Analyze(AnalyzeOptions),
 }
 
-/// `bowline message send`.
 #[derive(Debug, Args)]
 pub struct SendOptions {
     /// The receiver's name or id
@@ -92,7 +91,6 @@ pub struct SendOptions {
     audit: bool,
 }
 
-/// `bowline message trace`.
 #[derive(Debug, Args)]
 pub struct TraceOptions {
     /// The message
@@ -119,7 +117,6 @@ impl TraceOptions {
     }
 }
 
-/// `bowline message stream|list`.
 #[derive(Debug, Args)]
 pub struct FilterOptions {
     /// Only messages in this conversation
@@ -130,7 +127,6 @@ pub struct FilterOptions {
     sender: Option<String>,
 }
 
-/// `bowline message analyze`.
 #[derive(Debug, Args)]
 pub struct AnalyzeOptions {
     /// A regular expression, such as "timeout|error"

@@ -23,7 +23,6 @@ use super::units::{MISSING_PLACEHOLDER, format_bytes, format_cell, format_latenc
 /// The timeout of one drain request, in seconds. Requests must finish quickly, so a long drain sends several.
 const DRAIN_STEP_SECS: u64 = 5;
 
-/// `bowline agent breaker`.
 #[derive(Debug, Args)]
 pub(super) struct BreakerOptions {
     /// While open, messages are queued and not processed; closing resumes processing
@@ -41,7 +40,6 @@ pub enum BreakerStateArg {
     Closed,
 }
 
-/// `bowline agent drain`.
 #[derive(Debug, Args)]
 pub struct DrainOptions {
     /// The maximum time to wait
@@ -49,7 +47,6 @@ pub struct DrainOptions {
     timeout: Duration,
 }
 
-/// `bowline agent collect`.
 #[derive(Debug, Args)]
 pub struct MemoryCollectionOptions {
     /// Also unload every agent that can save its state to the disk
@@ -57,7 +54,6 @@ pub struct MemoryCollectionOptions {
     aggressive: bool,
 }
 
-/// `bowline agent emergency-stop`.
 #[derive(Debug, Args)]
 pub(super) struct StopOptions {
     /// End the emergency stop and resume message processing

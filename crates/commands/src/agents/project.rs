@@ -23,7 +23,6 @@ use super::templates::{
 /// The placeholder for the agent's name in templates.
 const NAME_PLACEHOLDER: &str = "{{name}}";
 
-/// `bowline agent create`.
 #[derive(Debug, Args)]
 pub(super) struct Options {
     /// The agent's name

@@ -28,7 +28,6 @@ const FOLLOW_SECS: u64 = 10;
 
 type LogPage = ApiResponseEnvelope<Vec<VerbatimJson<LogLine>>>;
 
-/// `bowline agent list`.
 #[derive(Debug, Args)]
 pub struct ListOptions {
     /// Only agents in this state: loaded, running, draining, suspended, stopped or failed
@@ -40,7 +39,6 @@ pub struct ListOptions {
     capability: Option<Capability>,
 }
 
-/// `bowline agent logs`.
 #[derive(Debug, Args)]
 pub struct LogsOptions {
     #[command(flatten)]
@@ -53,7 +51,6 @@ pub struct LogsOptions {
     lines: usize,
 }
 
-/// `bowline agent slow`.
 #[derive(Debug, Args)]
 pub struct SlowOptions {
     /// Only agents whose average or p99 call time exceeds this
@@ -61,7 +58,6 @@ pub struct SlowOptions {
     pub threshold: Duration,
 }
 
-/// `bowline agent profile`.
 #[derive(Debug, Args)]
 pub struct ProfileOptions {
     #[command(flatten)]

@@ -15,7 +15,7 @@ const DEFAULT_CANARY_STAGES: [(u8, u64); 3] = [(5, 300), (25, 600), (50, 600)];
 /// How long a shadow version receives message copies, in seconds.
 const SHADOW_SECS: u64 = 300;
 
-/// The strategy of a deployment.
+// The strategy of a deployment.
 #[derive(Debug, Args)]
 pub(super) struct StrategyArgs {
     /// The deployment strategy: immediate, rolling, blue-green, canary or shadow

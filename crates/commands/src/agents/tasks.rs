@@ -19,8 +19,8 @@ use super::contents;
 use super::messages::{MessageRequestBody, parse_content};
 use super::units::{format_cell, parse_duration};
 
-/// `bowline agent tasks`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// List tasks, newest first
     List,
@@ -33,7 +33,6 @@ pub enum Command {
     Create(CreateOptions),
 }
 
-/// `bowline agent tasks create`.
 #[derive(Debug, Args)]
 pub struct CreateOptions {
     /// The required capability

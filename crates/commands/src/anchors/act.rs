@@ -16,7 +16,6 @@ use serde_json::json;
 
 use super::{CommitmentArg, PATH};
 
-/// `bowline anchors retry`.
 #[derive(Debug, Args)]
 pub(crate) struct RetryOptions {
     #[command(flatten)]
@@ -26,7 +25,6 @@ pub(crate) struct RetryOptions {
     all: bool,
 }
 
-/// `bowline anchors switch`.
 #[derive(Debug, Args)]
 pub(crate) struct SwitchOptions {
     /// Confirm re-anchoring everything in the new contract

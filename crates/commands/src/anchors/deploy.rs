@@ -26,7 +26,6 @@ const KEY_VARIABLE: &str = "SEQUENCER_PRIVATE_KEY";
 /// The number of wei in one gwei.
 const WEI_PER_GWEI: u128 = 1_000_000_000;
 
-/// `bowline anchors deploy-contract`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The private key is read from --private-key-file or from SEQUENCER_PRIVATE_KEY.

@@ -17,7 +17,6 @@ use super::amounts::{abbreviate_hash, sparkline};
 /// The maximum number of bars in the sparkline.
 const BARS_MAX: usize = 60;
 
-/// `bowline anchors list`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

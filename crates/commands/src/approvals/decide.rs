@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::review::{self, ApprovalTargetArgs, RequestViewKind, ReviewRecordStore};
 use super::{API_PREFIX, ApprovalsConnectionArgs, print_response, show, sign};
 
-/// The options of a decision.
+// The options of a decision.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

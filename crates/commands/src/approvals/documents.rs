@@ -20,7 +20,6 @@ use uuid::Uuid;
 use super::review::{self, RequestViewKind, ReviewRecordStore};
 use super::{API_PREFIX, ApprovalsConnectionArgs, decide, parse_data, print_response, show};
 
-/// `bowline approvals attach`.
 #[derive(Debug, Args)]
 pub(super) struct AttachOptions {
     /// The request
@@ -32,7 +31,6 @@ pub(super) struct AttachOptions {
     name: Option<String>,
 }
 
-/// `bowline approvals download`.
 #[derive(Debug, Args)]
 pub(super) struct DownloadOptions {
     /// The request

@@ -11,7 +11,7 @@ use bowline_types::json_value;
 use clap::Args;
 use serde_json::{Map, Value};
 
-/// The options that set a request's data.
+// The options that set a request's data.
 #[derive(Debug, Args)]
 pub(super) struct RequestDataArgs {
     /// All of the request's data, as JSON

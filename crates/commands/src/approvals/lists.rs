@@ -18,7 +18,6 @@ use serde::de::IgnoredAny;
 use super::review::{RequestViewKind, ReviewRecordStore};
 use super::{ApprovalPageArgs, ApprovalsConnectionArgs, parse_data, print_response, show, templates};
 
-/// `bowline approvals instances`.
 #[derive(Debug, Args)]
 pub(super) struct Options {
     /// The request to show
@@ -55,7 +54,6 @@ pub(super) struct Options {
     page: ApprovalPageArgs,
 }
 
-/// `bowline approvals inbox`.
 #[derive(Debug, Args)]
 pub(super) struct InboxOptions {
     /// Only those whose title, requester or field values contain all of these words

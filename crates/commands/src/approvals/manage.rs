@@ -15,7 +15,6 @@ use super::fields::RequestDataArgs;
 use super::review::{ApprovalTargetArgs, RequestViewKind, ReviewRecordStore};
 use super::{ApprovalsConnectionArgs, parse_data, people};
 
-/// `bowline approvals cancel`.
 #[derive(Debug, Args)]
 pub(super) struct CancelOptions {
     #[command(flatten)]
@@ -25,7 +24,6 @@ pub(super) struct CancelOptions {
     reason: Option<String>,
 }
 
-/// `bowline approvals reassign`.
 #[derive(Debug, Args)]
 pub(super) struct ReassignOptions {
     #[command(flatten)]
@@ -41,7 +39,6 @@ pub(super) struct ReassignOptions {
     rule: Option<usize>,
 }
 
-/// `bowline approvals edit`.
 #[derive(Debug, Args)]
 pub(super) struct EditOptions {
     #[command(flatten)]
@@ -50,7 +47,6 @@ pub(super) struct EditOptions {
     changes: RequestDataArgs,
 }
 
-/// `bowline approvals resubmit`.
 #[derive(Debug, Args)]
 pub(super) struct ResubmitOptions {
     #[command(flatten)]

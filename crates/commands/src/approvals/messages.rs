@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::{API_PREFIX, ApprovalsConnectionArgs, show};
 
-/// `bowline approvals messages`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The email address for notifications

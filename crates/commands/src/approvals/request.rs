@@ -20,7 +20,6 @@ use super::fields::RequestDataArgs;
 use super::review::{RequestViewKind, ReviewRecordStore};
 use super::{ApprovalsConnectionArgs, decide, parse_data, templates};
 
-/// `bowline approvals request`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The workflow's name or id

@@ -26,7 +26,7 @@ use super::{ApprovalsConnectionArgs, parse_data, print_response, show};
 
 const VERSION_CONFLICT: &str = "VERSION_CONFLICT";
 
-/// The request that a command acts on.
+// The request that a command acts on.
 #[derive(Debug, Args)]
 pub(super) struct ApprovalTargetArgs {
     /// The request

@@ -8,7 +8,6 @@ use clap::{Args, Subcommand};
 
 use super::{ApprovalPageArgs, ApprovalsConnectionArgs, Command, Options, people, templates};
 
-/// `bowline people`.
 #[derive(Debug, Args)]
 pub(crate) struct PeopleOptions {
     #[command(flatten)]
@@ -17,7 +16,6 @@ pub(crate) struct PeopleOptions {
     command: Option<people::PeopleShortcutCommand>,
 }
 
-/// `bowline workflows`.
 #[derive(Debug, Args)]
 pub(crate) struct WorkflowOptions {
     #[command(flatten)]
@@ -27,6 +25,7 @@ pub(crate) struct WorkflowOptions {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum WorkflowCommand {
     /// List the published workflows; the default
     List(ApprovalPageArgs),

@@ -23,7 +23,6 @@ use crate::verify::read_document;
 /// The page size for listing workflows.
 const PAGE_SIZE: usize = 100;
 
-/// `bowline approvals templates`.
 #[derive(Debug, Default, Args)]
 pub(super) struct Options {
     /// Publish the workflow in this YAML or JSON file

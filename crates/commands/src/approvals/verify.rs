@@ -20,7 +20,6 @@ use crate::verify::pins::{SUCCESSIONS_HELP, trusted_keys};
 use crate::verify::report::{self, VerificationRequirementArgs};
 use crate::verify::{read_document, verification_failure};
 
-/// `bowline verify approval`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
                         bowline approvals proof ID --out approval.json\n  \

@@ -16,7 +16,6 @@ use serde_json::json;
 
 use crate::archive::parse_age;
 
-/// `bowline casper prune`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Events keep their sequence numbers, signatures, receipts and proofs; only their JSON, nearly all of their

@@ -16,7 +16,6 @@ use crate::dead_letters::DeadLetterPageRequest;
 
 const DEFAULT_LIMIT: u64 = 20;
 
-/// `bowline chain letters`.
 #[derive(Debug, Args)]
 pub(crate) struct BridgeDeadLetterOptions {
     /// Maximum number of writes, 1 to 100
@@ -27,7 +26,6 @@ pub(crate) struct BridgeDeadLetterOptions {
     cursor: Option<String>,
 }
 
-/// `bowline chain retry`.
 #[derive(Debug, Args)]
 pub(crate) struct RetryOptions {
     /// The rejected write, as listed by `bowline chain dead-letters`

@@ -12,7 +12,6 @@ use bowline_types::Timestamp;
 use clap::Args;
 use serde_json::json;
 
-/// `bowline chain accept-clock`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Do not ask for confirmation

@@ -30,7 +30,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The page size, in receipts.
 const PAGE_RECEIPTS: usize = 1_000;
 
-/// `bowline chain events`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Only events from this contract

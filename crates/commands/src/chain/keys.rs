@@ -29,8 +29,8 @@ const PAIR_CHARS: usize = 128;
 /// The maximum size of a key file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 10;
 
-/// `bowline chain keys`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// Create a local account
     #[command(visible_alias = "generate")]

@@ -8,7 +8,6 @@ use bowline_terminal::{output, response};
 use bowline_types::TenantId;
 use clap::Args;
 
-/// `bowline chain organization-account`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The organization [default: the key's own, or this machine's]

@@ -13,7 +13,6 @@ use bowline_terminal::output;
 use clap::Args;
 use serde_json::json;
 
-/// `bowline chain promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Take over even if the sequencer does not respond. Blocks that only it has are abandoned. On a restored sequencer, stop

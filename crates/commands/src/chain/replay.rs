@@ -12,7 +12,6 @@ use clap::Args;
 use reqwest::Url;
 use serde_json::json;
 
-/// `bowline chain replay`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Replay starts from the newest snapshot before --from, so later blocks take less work. To replay old data, start a node

@@ -54,7 +54,6 @@ const FILES: &[(&str, &str)] = &[
     sdk!("src/tokens.rs"),
 ];
 
-/// `bowline chain new`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The contract's name, such as `catalog` for acc://catalog.acme

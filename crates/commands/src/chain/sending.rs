@@ -38,7 +38,7 @@ const RESEND_TIME_MAX: Duration = Duration::from_secs(20);
 /// The longest backoff after a concurrent command has taken the nonce.
 const NONCE_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// A transaction's signer and cost limits.
+// A transaction's signer and cost limits.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SendArgs {
     /// The name of the local account that signs and pays

@@ -27,7 +27,6 @@ use super::sending::print_receipt;
 const BLOCKS_DEFAULT: u64 = 10;
 const BLOCKS_MAX: u64 = 100;
 
-/// `bowline chain blocks`.
 #[derive(Debug, Args)]
 pub(crate) struct BlocksOptions {
     /// Blocks to show, 1 to 100
@@ -38,21 +37,19 @@ pub(crate) struct BlocksOptions {
     cursor: Option<Height>,
 }
 
-/// `bowline chain block`.
 #[derive(Debug, Args)]
 pub(crate) struct BlockOptions {
     /// The block [default: the latest]
     height: Option<Height>,
 }
 
-/// `bowline chain tx` and `bowline chain receipt`.
+// `bowline chain tx` and `bowline chain receipt`.
 #[derive(Debug, Args)]
 pub(crate) struct TransactionOptions {
     /// The transaction's hash
     hash: TxId,
 }
 
-/// `bowline chain account`.
 #[derive(Debug, Args)]
 pub(crate) struct AccountOptions {
     /// 64 hex digits, or a local account name
@@ -60,14 +57,12 @@ pub(crate) struct AccountOptions {
     account: AccountRef,
 }
 
-/// `bowline chain contracts`.
 #[derive(Debug, Args)]
 pub(crate) struct ContractsOptions {
     /// List this contract's versions
     contract: Option<Address>,
 }
 
-/// `bowline chain proof`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The proof is printed as JSON, with the signed header of the block that it is for:

@@ -16,7 +16,6 @@ use serde_json::json;
 
 use crate::operate::serve::stop_signal;
 
-/// `bowline accumulate-simulator`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The identities file is a list; each gets the key book `book` with the page `book/1`, and the token account `tokens`:

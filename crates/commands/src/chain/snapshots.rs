@@ -34,8 +34,8 @@ const STATE_FILE: &str = "state.redb";
 /// The maximum size of the manifest line, in bytes.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
-/// `bowline chain snapshots`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List the snapshots in the data folder; the node may be running
     List,
@@ -47,7 +47,6 @@ pub(crate) enum Command {
     Import(ImportOptions),
 }
 
-/// `bowline chain snapshots export`.
 #[derive(Debug, Args)]
 pub struct ExportOptions {
     /// The file
@@ -58,7 +57,6 @@ pub struct ExportOptions {
     pub height: Option<Height>,
 }
 
-/// `bowline chain snapshots import`.
 #[derive(Debug, Args)]
 pub struct ImportOptions {
     /// The file

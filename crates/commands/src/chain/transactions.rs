@@ -26,7 +26,6 @@ use super::rpc::ChainRpcClient;
 use super::sending::{SendArgs, poll_for_receipt, print_receipt, send_and_print_receipt};
 use super::trace;
 
-/// `bowline chain call`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -56,7 +55,7 @@ pub(crate) struct CallOptions {
     send: SendArgs,
 }
 
-/// A module and the function to call after deploying it.
+// A module and the function to call after deploying it.
 #[derive(Debug, Args)]
 pub(crate) struct CodeOptions {
     /// The contract's address, such as acc://counter.acme
@@ -74,7 +73,6 @@ pub(crate) struct CodeOptions {
     send: SendArgs,
 }
 
-/// `bowline chain activate`.
 #[derive(Debug, Args)]
 pub(crate) struct ActivateOptions {
     /// The contract's address
@@ -86,7 +84,6 @@ pub(crate) struct ActivateOptions {
     send: SendArgs,
 }
 
-/// `bowline chain transfer`.
 #[derive(Debug, Args)]
 pub(crate) struct TransferOptions {
     /// The receiving account: 64 hex digits, or a local account name
@@ -98,7 +95,7 @@ pub(crate) struct TransferOptions {
     send: SendArgs,
 }
 
-/// `bowline chain pause` and `bowline chain resume`.
+// `bowline chain pause` and `bowline chain resume`.
 #[derive(Debug, Args)]
 pub(crate) struct PauseOptions {
     /// The contract's address
@@ -107,7 +104,6 @@ pub(crate) struct PauseOptions {
     send: SendArgs,
 }
 
-/// `bowline chain bind`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The file specifies the key page that signs on Accumulate, and the contract's permissions:
@@ -124,7 +120,6 @@ pub(crate) struct BindOptions {
     send: SendArgs,
 }
 
-/// `bowline chain faucet`.
 #[derive(Debug, Args)]
 pub(crate) struct FaucetOptions {
     /// The receiving account: 64 hex digits, or a local account name

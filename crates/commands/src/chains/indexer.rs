@@ -11,8 +11,8 @@ use clap::Subcommand;
 /// The maximum number of characters of an error in the table.
 const PROBLEM_CHARS_MAX: usize = 60;
 
-/// `bowline indexer`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show every chain's progress, speed and problem; exit 1 if a chain is unreachable
     Status,

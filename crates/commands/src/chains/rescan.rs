@@ -17,14 +17,13 @@ use serde_json::json;
 /// The polling interval for a rescan's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `bowline chains`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Rescan blocks and add logs that an endpoint omitted; nothing is delivered twice
     Rescan(RescanOptions),
 }
 
-/// `bowline chains rescan`.
 #[derive(Debug, Args)]
 pub(crate) struct RescanOptions {
     /// The chain id; optional if only one chain is indexed

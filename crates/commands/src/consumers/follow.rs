@@ -30,7 +30,6 @@ const WAIT_SECS: u64 = 20;
 const BACKOFF_INITIAL: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// `bowline consumers follow`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

@@ -17,8 +17,8 @@ use serde_json::json;
 
 use super::node_keys;
 
-/// `bowline keys`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List registered agent keys
     List(ListOptions),
@@ -42,7 +42,6 @@ pub(crate) enum Command {
     RotateSecrets(node_keys::Options),
 }
 
-/// `bowline keys list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// The tenant [default: the saved tenant]
@@ -59,7 +58,6 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// `bowline keys register`.
 #[derive(Debug, Args)]
 pub(crate) struct RegisterOptions {
     /// The tenant [default: the saved tenant]
@@ -86,7 +84,6 @@ pub(crate) struct RegisterOptions {
     proof_time: Option<String>,
 }
 
-/// `bowline keys generate`.
 #[derive(Debug, Args)]
 pub(crate) struct GenerateOptions {
     /// The agent's name on this machine

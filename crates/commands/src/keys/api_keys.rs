@@ -13,8 +13,8 @@ use bowline_types::{AgentId, StoreId, TenantId, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-/// `bowline api-keys`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create an API key for an agent; it is shown only once
     Create(CreateOptions),
@@ -26,7 +26,6 @@ pub(crate) enum Command {
     Revoke(RevokeOptions),
 }
 
-/// `bowline api-keys create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateOptions {
     /// The tenant [default: the saved tenant]
@@ -55,7 +54,6 @@ pub(crate) struct CreateOptions {
     expires_at: Option<Timestamp>,
 }
 
-/// `bowline api-keys list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// The tenant [default: the saved tenant]
@@ -69,7 +67,7 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// One API key.
+// One API key.
 #[derive(Debug, Args)]
 pub(crate) struct KeyOptions {
     /// The first 16 or more hex digits of the key's hash, as `list --output wide` shows them
@@ -80,7 +78,6 @@ pub(crate) struct KeyOptions {
     tenant: Option<TenantId>,
 }
 
-/// `bowline api-keys revoke`.
 #[derive(Debug, Args)]
 pub(crate) struct RevokeOptions {
     #[command(flatten)]

@@ -12,7 +12,7 @@ use serde_json::json;
 pub(super) const ROTATE_SEQUENCER_PATH: &[&str] = &["api", "v1", "sequencer", "keys", "rotate"];
 pub(super) const ROTATE_SECRETS_PATH: &[&str] = &["api", "v1", "secrets-key", "rotate"];
 
-/// The options of both commands.
+// The options of both commands.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Repeat the command to resume an interrupted rotation. See docs/operations/key-rotation.md."

@@ -41,7 +41,6 @@ const EVENTS_SHOWN_MAX: usize = 10;
 /// The default event type for payload-only lines.
 const DEFAULT_EVENT_TYPE: &str = "line.appended";
 
-/// `bowline append`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A line is one JSON value. An object that has event_type, entity_type, entity_id and payload gives those, and

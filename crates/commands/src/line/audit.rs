@@ -23,7 +23,6 @@ use super::export::{keep_unverified, partial_file, persist, write_error};
 use super::story::add_organization_header;
 use crate::checkpoints::CheckpointArgs;
 
-/// `bowline audit`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example: list last quarter's refunds over 100 on another machine:

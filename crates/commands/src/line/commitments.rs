@@ -21,8 +21,8 @@ use bowline_ves::Commitment;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-/// `bowline commitments`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List a stream's unanchored commitments, or all of them
     List(ListOptions),
@@ -38,7 +38,6 @@ pub(crate) enum Command {
     Proof(ProofOptions),
 }
 
-/// `bowline commitments list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
@@ -57,14 +56,12 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// `bowline commitments show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowOptions {
     /// The commitment's id
     batch_id: BatchId,
 }
 
-/// `bowline commitments create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateOptions {
     #[command(flatten)]
@@ -77,7 +74,6 @@ pub(crate) struct CreateOptions {
     end: Option<u64>,
 }
 
-/// `bowline commitments proof`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: prove that event 17 is on the line, and check it offline:\n  \
                         bowline commitments proof 17 --out proof.json && bowline verify proof proof.json --event event.json")]

@@ -27,8 +27,8 @@ const DECRYPTED_FIELD: &str = "payload_decrypted";
 /// A JSON object whose values keep their original text, because hashes cover that text.
 pub(super) type RawJsonObject = BTreeMap<String, Box<RawValue>>;
 
-/// `bowline encryption`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Write a new X25519 private key to a file, and print its public key
     Keygen {
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     },
 }
 
-/// The options that decrypt payloads.
+// The options that decrypt payloads.
 #[derive(Debug, Default, Args)]
 pub(crate) struct DecryptArgs {
     /// Decrypt payloads with the private key in this file; repeatable

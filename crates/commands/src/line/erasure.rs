@@ -25,7 +25,7 @@ use crate::archive::{unreferenced_files, warn_about_unreferenced};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const COMPLETE_STATE: &str = "complete";
 
-/// An event, an entity or an approval.
+// An event, an entity or an approval.
 #[derive(Debug, Args)]
 pub(super) struct ErasureSelectionArgs {
     /// The event's number in the stream, its id, or at least the first 8 digits of its id
@@ -44,7 +44,6 @@ pub(super) struct ErasureSelectionArgs {
     stream: StreamArgs,
 }
 
-/// `bowline events erase`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["event", "entity_id", "approval"]))]
 pub(crate) struct EraseOptions {
@@ -66,7 +65,6 @@ pub(crate) struct EraseOptions {
     yes: YesArgs,
 }
 
-/// `bowline events erasures`.
 #[derive(Debug, Args)]
 pub(crate) struct ListErasuresOptions {
     #[command(flatten)]

@@ -26,8 +26,8 @@ const ID_CHARS: usize = 13;
 /// The maximum length of an event type in the narrow format.
 const TYPE_CHARS_MAX: usize = 20;
 
-/// `bowline events`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show one event with its receipt
     #[command(name = "show", alias = "get")]
@@ -42,7 +42,6 @@ pub(crate) enum Command {
     Erasures(erasure::ListErasuresOptions),
 }
 
-/// `bowline events show`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: keep an event and its receipt for `bowline verify`:\n  \
                         bowline events show EVENT_ID --output json > event.json")]
@@ -56,7 +55,6 @@ pub(crate) struct GetOptions {
     keys: DecryptArgs,
 }
 
-/// `bowline events list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]

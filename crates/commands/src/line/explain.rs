@@ -17,7 +17,6 @@ use serde_json::{Map, Value};
 
 use super::story;
 
-/// `bowline explain`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The event's number in the stream, its id, or at least the first 8 digits of its id; or an agent's name, the

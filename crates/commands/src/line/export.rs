@@ -23,7 +23,6 @@ use crate::checkpoints::CheckpointArgs;
 /// The maximum size in bytes of an export's first line, which holds the sequencer's keys.
 const HEADER_BYTES_MAX: usize = 1 << 20;
 
-/// `bowline export`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example: check the file on another machine, with the key that you know to be the sequencer's:\n  \

@@ -10,7 +10,6 @@ use bowline_terminal::exit::{CommandExitCode, CommandResult};
 use bowline_terminal::{output, response};
 use clap::Args;
 
-/// `bowline head`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

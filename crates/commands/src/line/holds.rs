@@ -15,8 +15,8 @@ use uuid::Uuid;
 
 use super::erasure::ErasureSelectionArgs;
 
-/// `bowline holds`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Hold an event, an entity, an approval or, by default, the whole stream
     Place(PlaceOptions),
@@ -33,7 +33,6 @@ pub(crate) enum Command {
     },
 }
 
-/// `bowline holds place`.
 #[derive(Debug, Args)]
 pub(crate) struct PlaceOptions {
     #[command(flatten)]

@@ -40,7 +40,7 @@ const EXPORT_FLAGS: [&str; 10] = [
     "policy",
 ];
 
-/// The flags of an import from another product.
+// The flags of an import from another product.
 #[derive(Debug, Args)]
 #[group(id = "product")]
 pub(crate) struct ProductImportArgs {

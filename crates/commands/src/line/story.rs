@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use super::explain;
 use crate::checkpoints::CheckpointArgs;
 
-/// `bowline prove`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  bowline prove ID --out story.json\n  bowline verify bundle story.json")]
 pub(crate) struct ProveOptions {

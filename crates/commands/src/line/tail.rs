@@ -25,7 +25,6 @@ const LAST_DEFAULT: u64 = 10;
 const PAGE_EVENTS: u64 = 500;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// `bowline tail`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -36,7 +35,7 @@ pub(crate) struct Options {
     pub(crate) keys: DecryptArgs,
 }
 
-/// Which events of the stream are printed.
+// Which events of the stream are printed.
 #[derive(Debug, Args)]
 pub(crate) struct EventArgs {
     /// Begin with this sequence number

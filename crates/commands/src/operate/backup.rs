@@ -29,8 +29,8 @@ const UPGRADE_HINT: &str = "upgrade bowline to the release that wrote the data, 
 /// Time between two progress lines when standard error is not a terminal.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
 
-/// `bowline backup`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Back up the store while its nodes are running
     Create(create::Options),
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Prune(keep::PruneOptions),
 }
 
-/// The destination of backups.
+// The destination of backups.
 #[derive(Debug, Args)]
 pub(crate) struct DestinationArgs {
     /// A folder, or s3://BUCKET/PREFIX [default: the backup.destination setting]

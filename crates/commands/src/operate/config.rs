@@ -13,8 +13,9 @@ use serde_json::json;
 
 use crate::operate::serve::SettingsArgs;
 
-/// Work with the settings.
+// Work with the settings.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Validate the settings and print one line per problem
     Check(SettingsArgs),
@@ -110,7 +111,9 @@ pub(super) fn unread_variables() -> Vec<(String, Option<String>)> {
         return Vec::new();
     }
     let global = GlobalArgs::augment_args(clap::Command::new("bowline"));
-    bowline_node::unrecognized_variables(&command_variables(&crate::Command::augment_subcommands(global)))
+    let mut tree = crate::Command::augment_subcommands(global);
+    tree.build();
+    bowline_node::unrecognized_variables(&command_variables(&tree))
 }
 
 /// The variables that commands read.

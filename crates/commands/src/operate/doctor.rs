@@ -20,7 +20,6 @@ use clap::Args;
 use reqwest::Url;
 use serde_json::json;
 
-/// `bowline doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes of this command:\n  \
                         0    no check found a problem\n  \

@@ -16,7 +16,6 @@ use serde_json::json;
 use crate::operate::direct::{DirectlyOpenedStore, open_diagnostics, unreadable_store_error};
 use crate::operate::serve::SettingsArgs;
 
-/// `bowline migrate`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// `run` applies missing migrations, `info` lists all of them and changes nothing

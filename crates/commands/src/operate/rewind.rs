@@ -12,8 +12,8 @@ use bowline_types::{StoreId, TenantId};
 use clap::Subcommand;
 use serde_json::json;
 
-/// `bowline rewind`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List the restores, rewinds and promotions; exit with 1 during a halt
     #[command(alias = "show")]

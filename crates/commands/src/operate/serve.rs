@@ -21,7 +21,7 @@ use crate::line::product_import::require_complete_import;
 use crate::operate::config::unread_variables;
 use crate::operate::startup_errors::startup_failure;
 
-/// Where the settings come from: defaults, then the file, then the environment, then these flags.
+// Where the settings come from: defaults, then the file, then the environment, then these flags.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub struct Options {
     await_add: bool,
 }
 
-/// The settings file.
+// The settings file.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SettingsArgs {
     /// A settings file: YAML, TOML or JSON, depending on its extension

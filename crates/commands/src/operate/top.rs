@@ -20,7 +20,6 @@ use frame::render_frame;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// `bowline top`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Press Ctrl-C to exit. Streams, queue and breakers need an all-tenant administrator's key.

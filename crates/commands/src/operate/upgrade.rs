@@ -23,8 +23,8 @@ const SPECIFY_DATABASE_HINT: &str =
 const UNRECORDED_NOTE: &str =
     "`unrecorded` means that version 0.3.0 has run on this data and may have used any of its features";
 
-/// `bowline upgrade`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the nodes, the feature level, and whether a rollback is still possible
     ///
@@ -38,7 +38,6 @@ pub(crate) enum Command {
     Rollback(RollbackOptions),
 }
 
-/// `bowline upgrade rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackOptions {
     /// The version or commit of the earlier release, as listed by `bowline upgrade status`

@@ -13,7 +13,6 @@ use super::OrganizationArgs;
 
 const PATH: [&str; 4] = ["api", "v1", "deliveries", "circuit-breakers"];
 
-/// `bowline deliveries breakers`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

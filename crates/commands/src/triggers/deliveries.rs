@@ -22,8 +22,8 @@ const PATH: [&str; 3] = ["api", "v1", "deliveries"];
 /// The maximum number of characters of an error in a table. `show` prints it in full.
 const PROBLEM_CHARS_MAX: usize = 60;
 
-/// `bowline deliveries`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List deliveries, newest first
     List(ListOptions),
@@ -41,7 +41,7 @@ pub(crate) enum Command {
     Breakers(breakers::Options),
 }
 
-/// Delivery filters.
+// Delivery filters.
 #[derive(Debug, Args)]
 pub(crate) struct DeliveryFilterArgs {
     #[command(flatten)]
@@ -57,7 +57,6 @@ pub(crate) struct DeliveryFilterArgs {
     event: Option<IdArg>,
 }
 
-/// `bowline deliveries list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
@@ -70,7 +69,6 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// `bowline deliveries show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowOptions {
     /// The delivery's ID, or its first 8 characters
@@ -79,7 +77,6 @@ pub(crate) struct ShowOptions {
     organization: OrganizationArgs,
 }
 
-/// `bowline deliveries retry`.
 #[derive(Debug, Args)]
 pub(crate) struct DeliveryBulkOptions {
     /// The deliveries' IDs, or their first 8 characters
@@ -95,7 +92,6 @@ pub(crate) struct DeliveryBulkOptions {
     filter: DeliveryFilterArgs,
 }
 
-/// `bowline deliveries delete`.
 #[derive(Debug, Args)]
 pub(crate) struct PurgeOptions {
     #[command(flatten)]

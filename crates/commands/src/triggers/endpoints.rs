@@ -31,8 +31,8 @@ const PAGE_ENDPOINTS: u64 = 100;
 /// The maximum number of characters of a name in the table.
 const NAME_CHARS_MAX: usize = 32;
 
-/// `bowline endpoints`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List endpoints and their health, oldest first
     List(ListOptions),
@@ -62,7 +62,7 @@ pub(crate) enum Command {
     Replay(messages::ReplayOptions),
 }
 
-/// One endpoint.
+// One endpoint.
 #[derive(Debug, Args)]
 pub(crate) struct EndpointArg {
     /// The endpoint's id, or its name if no other endpoint has it
@@ -71,7 +71,6 @@ pub(crate) struct EndpointArg {
     organization: OrganizationArgs,
 }
 
-/// `bowline endpoints list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
@@ -84,7 +83,6 @@ pub(crate) struct ListOptions {
     cursor: Option<u64>,
 }
 
-/// `bowline endpoints create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A JSON file can set these fields and more:
@@ -110,7 +108,6 @@ pub(crate) struct CreateOptions {
     organization: OrganizationArgs,
 }
 
-/// `bowline endpoints update`.
 #[derive(Debug, Args)]
 pub(crate) struct UpdateOptions {
     #[command(flatten)]
@@ -120,7 +117,6 @@ pub(crate) struct UpdateOptions {
     file: PathBuf,
 }
 
-/// `bowline endpoints delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteOptions {
     #[command(flatten)]
@@ -129,7 +125,6 @@ pub(crate) struct DeleteOptions {
     sure: YesArgs,
 }
 
-/// `bowline endpoints rotate-secret`.
 #[derive(Debug, Args)]
 pub(crate) struct RotateOptions {
     #[command(flatten)]
@@ -139,7 +134,6 @@ pub(crate) struct RotateOptions {
     overlap: u32,
 }
 
-/// `bowline endpoints link`.
 #[derive(Debug, Args)]
 pub(crate) struct LinkOptions {
     #[command(flatten)]

@@ -19,8 +19,8 @@ const PATH: [&str; 4] = ["api", "v1", "queue", "stats"];
 /// Time between two polls while the queue drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// `bowline queue`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the depth of the queue, and open breakers
     #[command(name = "status", alias = "stats")]
@@ -29,7 +29,6 @@ pub(crate) enum Command {
     Drain(DrainOptions),
 }
 
-/// `bowline queue drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainOptions {
     /// The timeout, in seconds

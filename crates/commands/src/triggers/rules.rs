@@ -24,8 +24,8 @@ use super::{ORGANIZATION_HEADER, OrganizationArgs};
 
 pub(crate) const PATH: [&str; 3] = ["api", "v1", "triggers"];
 
-/// `bowline triggers`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List triggers, oldest first
     List(list::Options),
@@ -55,7 +55,7 @@ pub(crate) enum Command {
     Breaker(breaker::Options),
 }
 
-/// One trigger.
+// One trigger.
 #[derive(Debug, Args)]
 pub(crate) struct TriggerArg {
     /// The trigger's ID, or its first 8 characters
@@ -174,7 +174,7 @@ fn lacks_organization(error: &ApiError) -> bool {
     code == Code::MissingRequiredField.as_str() && error.names_field(ORGANIZATION_HEADER)
 }
 
-/// The path of a JSON or YAML file.
+// The path of a JSON or YAML file.
 #[derive(Debug, Args)]
 struct FileArgs {
     /// A JSON or YAML file; - for standard input

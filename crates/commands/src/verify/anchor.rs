@@ -21,7 +21,6 @@ use serde_json::{Value, json};
 use super::export;
 use crate::chains::endpoint;
 
-/// `bowline verify anchor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Exits with code 1 if the file is invalid or the contract lacks any of its commitments.

@@ -23,7 +23,6 @@ use super::report::{self, VerificationRequirementArgs};
 
 const CHUNK_BYTES: usize = 1 << 18;
 
-/// `bowline verify audit`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example: every refund over 100, with the state root that `bowline witness status` shows for the journal:

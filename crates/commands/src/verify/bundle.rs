@@ -17,7 +17,6 @@ use super::report::{self, VerificationRequirementArgs};
 
 const UNTRUSTED_KEY_HINT: &str = "compare your key with the one that the sequencer publishes, over another channel; after a rotation, --successions must lead from yours to the new one";
 
-/// `bowline verify bundle`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The bundle, or - for standard input

@@ -22,7 +22,6 @@ use super::{describe_erasure, is_stdin};
 
 const CHUNK_BYTES: u64 = 1 << 18;
 
-/// `bowline verify export`.
 #[derive(Debug, Args)]
 #[group(id = "export")]
 #[command(after_help = "\

@@ -19,7 +19,6 @@ use super::report::{self, VerificationRequirementArgs};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// `bowline verify files`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Exports, bundles, approval proofs, events, receipts and restore records

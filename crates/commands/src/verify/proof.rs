@@ -21,7 +21,6 @@ use super::pins::{SUCCESSIONS_HELP, trusted_keys};
 use super::report::{self, VerificationRequirementArgs};
 use super::{describe_erasure, read_document, verification_failure};
 
-/// `bowline verify proof`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
                         bowline commitments proof 17 --out proof.json\n  \

@@ -17,7 +17,6 @@ use super::pins::{SUCCESSIONS_HELP, trusted_keys};
 use super::report::{self, VerificationRequirementArgs};
 use super::{describe_erasure, read_document, verification_failure};
 
-/// `bowline verify receipt`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The receipt's JSON, or an event with its receipt; `-` is standard input

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::pins::PinnedSequencerKeys;
 
-/// Requirements beyond an intact file.
+// Requirements beyond an intact file.
 #[derive(Debug, Args)]
 pub(crate) struct VerificationRequirementArgs {
     /// Fail if nothing is pinned, or if the report has a warning

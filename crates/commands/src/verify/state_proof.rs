@@ -20,7 +20,6 @@ use clap::Args;
 
 use super::{read_document, report, verification_failure};
 
-/// `bowline verify state-proof`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:

@@ -23,7 +23,6 @@ use crate::operate::serve::SettingsArgs;
 /// The maximum number of findings in text output. JSON output includes all that were retained.
 const FINDINGS_SHOWN_MAX: usize = 50;
 
-/// `bowline verify store`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without PATH or --database-url, checks the configured store: --config, DATABASE_URL, --data.

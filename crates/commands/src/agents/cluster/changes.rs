@@ -15,6 +15,7 @@ use crate::agents::node::confirm_if_terminal;
 use crate::agents::units::{format_cell, parse_duration};
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// Add a node that was started with --await-add
     AddNode {

@@ -33,6 +33,7 @@ pub struct UpgradeOptions {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     /// Download and check a release on every node, then roll it out in the background
     Start {

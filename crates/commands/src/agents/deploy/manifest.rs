@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::verify::read_document;
 
-/// The options for an agent's manifest.
+// The options for an agent's manifest.
 #[derive(Debug, Args)]
 pub(super) struct ManifestArgs {
     /// The whole manifest, as JSON, YAML or TOML; ${NAME} in a tool's secrets is read from the environment

@@ -18,7 +18,6 @@ const RUST_HINT: &str = "Rust agents need cargo and `rustup target add wasm32-un
 const PYTHON_HINT: &str = "Python agents need Python 3.10 or newer with venv and pip";
 const NODE_HINT: &str = "TypeScript and AssemblyScript agents need Node.js 20 or newer with npm";
 
-/// `bowline agent build`.
 #[derive(Debug, Args)]
 pub(in crate::agents) struct Options {
     /// The project's folder

@@ -17,7 +17,6 @@ use super::build::{build, file_error};
 use super::scenario::AgentScenario;
 use crate::agents::deploy::manifest::read_manifest;
 
-/// `bowline agent test`.
 #[derive(Debug, Args)]
 pub(in crate::agents) struct Options {
     /// The project's folder, with scenarios in tests/*.json

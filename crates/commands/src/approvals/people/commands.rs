@@ -17,6 +17,7 @@ use super::{find, import, passkeys, sign_in};
 use crate::approvals::{API_PREFIX, ApprovalPageArgs, ApprovalsConnectionArgs};
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(in crate::approvals) enum Command {
     /// Sign in with the password on standard input, and print a token to use as the API key
     SignIn {
@@ -45,8 +46,9 @@ pub(in crate::approvals) enum Command {
     Delegate(DelegationArgs),
 }
 
-/// The same commands as `bowline people` names them.
+// The same commands as `bowline people` names them.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(in crate::approvals) enum PeopleShortcutCommand {
     /// List the people of the organization; the default
     List(ApprovalPageArgs),

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::agent_and_public_key;
 
-/// A registered key.
+// A registered key.
 #[derive(Debug, Args)]
 pub(crate) struct KeyArgs {
     /// The tenant [default: the saved tenant]
@@ -39,7 +39,6 @@ impl KeyArgs {
     }
 }
 
-/// `bowline keys rotate`.
 #[derive(Debug, Args)]
 pub(crate) struct RotateOptions {
     /// The tenant [default: the saved tenant]
@@ -77,7 +76,6 @@ pub(crate) struct RotateOptions {
     reason: Option<String>,
 }
 
-/// `bowline keys validity`.
 #[derive(Debug, Args)]
 pub(crate) struct ValidityOptions {
     #[command(flatten)]
@@ -104,7 +102,6 @@ fn parse_bound(text: &str) -> Result<KeyValidityBound, String> {
     }
 }
 
-/// `bowline keys revoke`.
 #[derive(Debug, Args)]
 pub(crate) struct RevokeOptions {
     #[command(flatten)]

@@ -28,7 +28,6 @@ use super::{BATCH_EVENTS_MAX, send};
 use crate::line::product_import::{self, ProductImportArgs};
 use crate::verify::export;
 
-/// `bowline import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The events keep their stream, ids and signatures, and get new numbers and receipts. Commitments are not imported:

@@ -17,7 +17,6 @@ use serde_json::json;
 /// The page size for listing commitments.
 const PAGE_SIZE: u64 = 1_000;
 
-/// `bowline commitments check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckOptions {
     /// Only these commitments [default: all in the stream]
@@ -29,7 +28,6 @@ pub(crate) struct CheckOptions {
     all: bool,
 }
 
-/// `bowline commitments correct`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The old commitment is kept and marked; the correction covers the same events at the chain's end."

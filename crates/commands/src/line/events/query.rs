@@ -31,7 +31,6 @@ const RETRACTED_EVENT_TYPE: &str = "Retracted";
 /// The CSV columns that precede the requested payload fields.
 const CSV_COLUMNS: [&str; 4] = ["sequence_number", "time", "event_id", "event_type"];
 
-/// `bowline events query`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  bowline events query --chain 84532 --where 'score<50,tag1=quality' --by hour\n  bowline events query \

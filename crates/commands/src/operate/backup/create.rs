@@ -16,7 +16,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{DestinationArgs, byte_progress_bar, display_path, manifest_json, progress_reporter, to_failure};
 use crate::verify::store::StoreLocation;
 
-/// `bowline backup create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Backs up the configured store (--config, DATABASE_URL, --data) unless --database-url specifies another. Nodes can

@@ -13,14 +13,12 @@ use serde_json::json;
 
 use super::{DestinationArgs, manifest_json, to_failure};
 
-/// `bowline backup list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
     destination: DestinationArgs,
 }
 
-/// `bowline backup prune`.
 #[derive(Debug, Args)]
 pub(crate) struct PruneOptions {
     /// Number of backups to keep; at least one

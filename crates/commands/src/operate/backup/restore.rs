@@ -27,7 +27,6 @@ use crate::verify::store::{print_findings, print_warnings};
 const REVOKE_AGAIN_HINT: &str = "list the keys with `bowline keys list` and `bowline api-keys list`, and revoke them again with `bowline keys revoke` \
  and `bowline api-keys revoke` before clients reconnect";
 
-/// `bowline backup restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Nodes must be stopped. The backup is read, unpacked next to the store and verified, then moved into place

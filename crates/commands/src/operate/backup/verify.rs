@@ -15,7 +15,6 @@ use serde_json::json;
 use super::{DestinationArgs, byte_progress_bar, manifest_json, parse_id, progress_reporter, to_failure};
 use crate::verify::store;
 
-/// `bowline backup verify`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 It also checks that every subsystem can start from the backup and the node's keys, without another node,

@@ -18,7 +18,7 @@ use super::EndpointArg;
 /// The maximum number of characters of an error in a table. `bowline deliveries show` prints it in full.
 const PROBLEM_CHARS_MAX: usize = 60;
 
-/// `bowline endpoints messages` and `attempts`.
+// `bowline endpoints messages` and `attempts`.
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
@@ -37,7 +37,6 @@ pub(crate) struct ListOptions {
     cursor: Option<String>,
 }
 
-/// `bowline endpoints replay`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplayOptions {
     #[command(flatten)]

@@ -11,7 +11,6 @@ use serde_json::{Map, Value, json};
 use super::TriggerArg;
 use super::show::cell;
 
-/// `bowline triggers breaker`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

@@ -14,7 +14,6 @@ use super::{OrganizationArgs, PATH};
 /// The maximum number of characters of a name in the table.
 const NAME_CHARS_MAX: usize = 32;
 
-/// `bowline triggers list`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::show::cell;
 use super::{OrganizationArgs, PATH, TriggerArg, call_with_organization, read_json, resolve};
 
-/// An existing trigger, or one in a file.
+// An existing trigger, or one in a file.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct TriggerSourceArgs {
@@ -30,7 +30,7 @@ pub(crate) struct TriggerSourceArgs {
     file: Option<PathBuf>,
 }
 
-/// An existing event, or one in a file.
+// An existing event, or one in a file.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct EventSourceArgs {
@@ -42,7 +42,6 @@ struct EventSourceArgs {
     event_file: Option<PathBuf>,
 }
 
-/// `bowline triggers dry-run`.
 #[derive(Debug, Args)]
 pub(crate) struct DryRunOptions {
     #[command(flatten)]
@@ -53,7 +52,6 @@ pub(crate) struct DryRunOptions {
     organization: OrganizationArgs,
 }
 
-/// `bowline triggers backtest`.
 #[derive(Debug, Args)]
 pub(crate) struct BacktestOptions {
     #[command(flatten)]
@@ -77,7 +75,6 @@ pub(crate) struct BacktestOptions {
     cursor: Option<String>,
 }
 
-/// `bowline triggers test`.
 #[derive(Debug, Args)]
 pub(crate) struct TestOptions {
     #[command(flatten)]

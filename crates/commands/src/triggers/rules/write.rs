@@ -15,7 +15,6 @@ use super::{
     FileArgs, OrganizationArgs, PATH, TriggerArg, call_with_organization, request_with_file_body, show,
 };
 
-/// `bowline triggers create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The file is JSON:
@@ -30,7 +29,6 @@ pub(crate) struct CreateOptions {
     organization: OrganizationArgs,
 }
 
-/// `bowline triggers update`.
 #[derive(Debug, Args)]
 pub(crate) struct UpdateOptions {
     #[command(flatten)]
@@ -42,7 +40,6 @@ pub(crate) struct UpdateOptions {
     if_revision: Option<u64>,
 }
 
-/// `bowline triggers delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteOptions {
     #[command(flatten)]
