@@ -4,7 +4,7 @@
 //! action that was redefined since the backup keeps no callers, because the lost change may have added an
 //! approval requirement.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 use bowline_subsystem::CarryOverHandler;

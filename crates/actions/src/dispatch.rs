@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::call::success_id;
 use bowline_causation::calls::{ACTION_INITIATOR, AgentDispatchState, CallError, CallProblem, CallState};
 use bowline_causation::gate::{
@@ -15,6 +14,7 @@ use bowline_causation::{CausedBy, EventRef, Initiator, Provenance};
 use bowline_deliveries::PreparationError;
 use bowline_deliveries::dispatch::{AuthorizedAttempt, CallAttemptOutcome, CallDispatcher, DispatchDecision};
 use bowline_deliveries::tables::ClaimedJob;
+use bowline_runtime::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::EventId;
 

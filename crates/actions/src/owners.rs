@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_deliveries::dispatch::CALL_OWNER;
 use bowline_deliveries::tables::BreakerSettings;
 use bowline_deliveries::{ApprovalRequiredAction, JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind};
+use bowline_runtime::async_trait;
 use bowline_store::{LineStore, StoreError};
 use bowline_types::TenantId;
 use serde_json::{Value, json};

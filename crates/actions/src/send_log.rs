@@ -163,7 +163,7 @@ impl SendLog {
     ) -> Result<T, StoreError> {
         let slot = Arc::clone(&self.connection);
         let path = self.path.clone();
-        let worked = tokio::task::spawn_blocking(move || {
+        let worked = bowline_runtime::spawn_blocking(move || {
             let mut slot = lock(&slot);
             // After an error the connection is dropped, so the next write finds a repaired or replaced file.
             let mut connection = slot.take().map_or_else(|| open(&path), Ok)?;

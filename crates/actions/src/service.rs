@@ -6,7 +6,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::call::{approval_id, request_id};
 use bowline_causation::calls::{
     ActionCallService, CallError, CallFilter, CallProblem, CallRequest, CallState, CallableAction,
@@ -18,6 +17,7 @@ use bowline_causation::{
 };
 use bowline_deliveries::NamedActionSettingsProcessor;
 use bowline_deliveries::tables::{JobFilter, JobRecord, JobStore};
+use bowline_runtime::async_trait;
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId, Timestamp, parse_foreign};
 use serde::Deserialize;

@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::ActionKind;
 use bowline_causation::calls::{ActionCallService, EvmFinality};
@@ -15,6 +14,7 @@ use bowline_deliveries::{
 };
 use bowline_http::LongPollLimit;
 use bowline_http::openapi::OpenApiFragment;
+use bowline_runtime::async_trait;
 use bowline_store::continuity::CarryOverTable;
 use bowline_store::{EncodedColumn, Migration};
 use bowline_subsystem::{BuiltSubsystem, Subsystem, SubsystemDependencies, SubsystemError, SubsystemTasks};

@@ -4,9 +4,8 @@
 //! Each section is looked up at the time of the request. If this process does not know an outcome, the
 //! section says so instead of guessing.
 
-use async_trait::async_trait;
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource};
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::AgentId;
 use serde::Deserialize;

@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::calls::HostedAgentDirectory;
 use bowline_causation::{ActionKind, PortRegistry};
 use bowline_cluster::{ClusterNode, ClusterSettings};
 use bowline_http::openapi::OpenApiFragment;
 use bowline_line::EventLogHandle as Line;
-use bowline_runtime::{NamedFinding, ShutdownSignal, compute};
+use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait, compute};
 use bowline_store::{StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BackupCopyOutcome, BackupFiles, BackupFilesError, BuiltSubsystem, CheckContext, CheckName,
@@ -271,7 +270,8 @@ impl BackupFiles for AgentSubsystem {
         };
         let fixed = tokio_util::sync::CancellationToken::new();
         let guard = fixed.clone().drop_guard();
-        let copying = tokio::spawn(run_blocking(move || host.store().archive(&folder, || drop(guard))));
+        let copying =
+            bowline_runtime::spawn(run_blocking(move || host.store().archive(&folder, || drop(guard))));
         fixed.cancelled().await;
         let copy = async move {
             copying

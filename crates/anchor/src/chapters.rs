@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use crate::tables::{AnchorSend, AnchorSendState, AnchorStreamBlockage, MinedTransactionInfo};
-use async_trait::async_trait;
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource};
+use bowline_runtime::async_trait;
 use bowline_store::{CommitmentRecord, FinalAnchorRecord, StoreError};
 
 use crate::handle::AnchorHandle;

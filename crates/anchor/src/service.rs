@@ -4,9 +4,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor};
+use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_store::{Lease, LineStore, StoreError};
 use metrics::gauge;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 
 /// A stage in the anchoring of a commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{Clock, NamedFinding};
+use bowline_runtime::{Clock, NamedFinding, async_trait};
 use bowline_store::{StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, FactSource, Subsystem, SubsystemDependencies,

@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::TenantId;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};

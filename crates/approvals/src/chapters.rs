@@ -5,8 +5,8 @@
 //! approval is waiting for. Chapters are built from the approval's own events, and a viewer sees nothing of another
 //! organization.
 
-use async_trait::async_trait;
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource};
+use bowline_runtime::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use uuid::Uuid;
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_causation::{CausationJournal, CausedBy, ErasedPayloadCopyRemover, NewJournalEvent, names};
+use bowline_runtime::async_trait;
 use bowline_store::features::{self, Feature};
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId};

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_projection::{Projection, ProjectionEffects, ProjectionError, ProjectionKind, effects};
+use bowline_runtime::async_trait;
 use bowline_store::tables::sqlite::StatementError;
 use bowline_store::{Engine, EntityFilter, LineStore, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};

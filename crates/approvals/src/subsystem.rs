@@ -6,13 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::calls::{self, ActionCallService};
 use bowline_causation::{ActionKind, AutomationRegistry};
 use bowline_deliveries::{DeliveryHandles, JobOwnerProvider};
 use bowline_http::{AccessConfig, AccessControl, IpNetworkList};
 use bowline_projection::{LeaderElection, Projector, ProjectorSettings};
-use bowline_runtime::{NamedFinding, ShutdownSignal};
+use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait};
 use bowline_store::continuity::CarryOverTable;
 use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{EncodedColumn, Migration, StoreError, StoreSnapshot, is_json};

@@ -5,9 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::{FairSemaphore, ShutdownSignal};
+use bowline_runtime::{FairSemaphore, ShutdownSignal, async_trait};
 use bowline_store::{Lease, StoreError};
 use bowline_types::StreamId;
 use futures_util::future::BoxFuture;

@@ -208,7 +208,7 @@ async fn run(
     require_destination(&archiver)?;
     // Run the step in its own task, so that a client disconnect cannot release the stream's lock while an
     // upload is in flight.
-    let step = tokio::spawn(async move { archiver.archive_next_segment(query.stream()).await });
+    let step = bowline_runtime::spawn(async move { archiver.archive_next_segment(query.stream()).await });
     let moved = step.await.map_err(|error| StoreError::Internal(error.to_string()))?;
     let (events, bytes) = moved.map_err(error_with_cause)?.unwrap_or_default();
     Ok(Json(ArchiveStep { events, bytes }))

@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::NamedFinding;
+use bowline_runtime::{NamedFinding, async_trait};
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,
 };

@@ -2,10 +2,10 @@
 //!
 //! Events are indexed by height, hash, account and topic. Their JSON stays in the event log.
 
-use async_trait::async_trait;
 use bowline_projection::{
     Projection, ProjectionEffects, ProjectionError, ProjectionKind as TableKind, effects,
 };
+use bowline_runtime::async_trait;
 use bowline_store::StoredEvent;
 use bowline_types::StreamId;
 use bowline_ves::Payload;

@@ -8,10 +8,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_line::EventLogHandle as Line;
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::ShutdownSignal;
+use bowline_runtime::{ShutdownSignal, async_trait};
 use bowline_store::{Lease, StoreError};
 use bowline_types::{SourceName, source_stream};
 use bowline_ves::SecretKey;

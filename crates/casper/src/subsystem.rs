@@ -7,11 +7,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_projection::{Projector, ProjectorSettings};
-use bowline_runtime::NamedFinding;
+use bowline_runtime::{NamedFinding, async_trait};
 use bowline_store::{Migration, StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, KeyFileError, ProcessRole, Subsystem,

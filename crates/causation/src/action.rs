@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_types::{EventId, TenantId};
 use serde::de::DeserializeOwned;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{AgentId, EventId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! The interface through which an erasure reaches data that subsystems store outside the event log.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use bowline_ves::Hash;

@@ -2,7 +2,7 @@
 //!
 //! It is read from the subsystems' own stores on request. Nothing here is signed, and nothing is authorized by it.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use bowline_ves::Envelope;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use bowline_projection::{Projection, ProjectionEffects, ProjectionError, ProjectionKind, effects};
+use bowline_runtime::async_trait;
 use bowline_store::StoredEvent;
 use bowline_types::StreamId;
 

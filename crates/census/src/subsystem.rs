@@ -5,11 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_projection::{Projector, ProjectorSettings};
-use bowline_runtime::NamedFinding;
+use bowline_runtime::{NamedFinding, async_trait};
 use bowline_store::Migration;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,

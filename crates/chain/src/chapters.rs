@@ -3,9 +3,8 @@
 //! Each stage is looked up on request, so a block that the chain has abandoned is reported as such. A
 //! step that has not happened is reported as pending, with its precondition.
 
-use async_trait::async_trait;
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource, LifecycleStepStatus};
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::ActionKind;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{NamedFinding, compute};
+use bowline_runtime::{NamedFinding, async_trait, compute};
 use bowline_store::{StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BackupCopyOutcome, BackupFiles, BackupFilesError, BuiltSubsystem, CheckContext, CheckName,

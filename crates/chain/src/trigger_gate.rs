@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_causation::{AutomationRegistry, ContractChainFinality};
+use bowline_runtime::async_trait;
 use bowline_store::{LineStore, StoreError};
 
 use crate::tables::ChainTables;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_line::authorship::is_node_store;
 use bowline_line::{CommitError, CommitRange};
 use bowline_projection::LeaderTask;
+use bowline_runtime::async_trait;
 use bowline_store::continuity::ContinuityEpoch;
 use bowline_store::continuity::epochs::{self, EpochStage};
 use bowline_store::features::{self, Feature};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry, epochs};
 use bowline_subsystem::CarryOverHandler;

@@ -4,9 +4,8 @@
 
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use bowline_line::authorship::is_node_store;
-use bowline_runtime::{CheckFinding, Fact, HealthCheck};
+use bowline_runtime::{CheckFinding, Fact, HealthCheck, async_trait};
 use bowline_store::StoreError;
 use bowline_subsystem::FactSource;
 use bowline_types::public_tenant;

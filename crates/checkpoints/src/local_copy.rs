@@ -43,7 +43,7 @@ impl CheckpointLogService {
 
 impl CheckpointLogLocalCopy {
     async fn open(file: PathBuf) -> Result<Self, StoreError> {
-        let opened = tokio::task::spawn_blocking(move || ContinuityLedger::open(&file)).await;
+        let opened = bowline_runtime::spawn_blocking(move || ContinuityLedger::open(&file)).await;
         let ledger = opened.map_err(|error| StoreError::Internal(error.to_string()))??;
         let head =
             ledger.get(HEAD, HEAD.to_owned()).await?.as_ref().map(ContinuityEntry::parse).transpose()?;

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_line::{CheckpointError, CheckpointKind, CheckpointLog};
-use bowline_runtime::RotatingKey;
+use bowline_runtime::{RotatingKey, async_trait};
 use bowline_store::{CommitmentChainQuery, CommitmentRecord, StoreError};
 use bowline_tlog::{Evidence, Inclusion, Query, SignedCheckpoint, Statement};
 use bowline_types::{BatchId, StreamId};

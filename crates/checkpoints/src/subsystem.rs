@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_line::CheckpointLog;
 use bowline_projection::LeaderElection;
-use bowline_runtime::{NamedFinding, ShutdownSignal, parse_secrets_key};
+use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait, parse_secrets_key};
 use bowline_store::continuity::CarryOverTable;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError, SubsystemTasks,

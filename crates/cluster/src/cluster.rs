@@ -8,8 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-use bowline_runtime::OpaqueArc;
+use bowline_runtime::{OpaqueArc, async_trait};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use tokio::sync::watch;

@@ -30,7 +30,9 @@ impl LocalMember {
             drop(self.member_peers());
             for peer in self.peers.all() {
                 if peer.idle_time() < IDLE_TIME_MAX {
-                    tasks.entry(peer.name.clone()).or_insert_with(|| tokio::spawn(self.clone().probe(peer)));
+                    tasks
+                        .entry(peer.name.clone())
+                        .or_insert_with(|| bowline_runtime::spawn(self.clone().probe(peer)));
                 } else if self.host(&peer.name).is_err() {
                     lock(&self.peers.0).remove(&peer.name);
                     tasks.remove(&peer.name).inspect(|task| task.abort());

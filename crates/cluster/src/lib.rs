@@ -83,7 +83,7 @@ fn random_id() -> u64 {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
+    bowline_runtime::spawn_blocking(work).await?
 }
 
 /// Returns whether the condition held within `time_max`.

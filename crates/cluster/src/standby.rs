@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -41,7 +41,7 @@ impl StandbyListener {
         let listener = server::bind(member.bind).map_err(|error| OpenError::Bind(member.bind, error))?;
         let endpoint = Arc::new(StandbyEndpoint { member: member.clone(), service, handler });
         let stop = CancellationToken::new();
-        let task = tokio::spawn(server::listen(listener, tls, endpoint, stop.clone()));
+        let task = bowline_runtime::spawn(server::listen(listener, tls, endpoint, stop.clone()));
         Ok(Self { stop: stop.drop_guard(), task })
     }
 

@@ -140,7 +140,7 @@ impl LocalMember {
                 .iter()
                 .for_each(|(name, address)| self.peers.get_or_insert(name).prefer_address(address));
         }
-        tokio::spawn(server::listen(
+        bowline_runtime::spawn(server::listen(
             TcpListener::from_std(listener)?,
             self.tls.clone(),
             self.clone(),

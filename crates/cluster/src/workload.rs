@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::Cluster;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource};
+use bowline_runtime::async_trait;
 use bowline_store::{LineStore, StoreError, StoredEvent};
 
 use crate::tables::{self, ConsumerSelection};

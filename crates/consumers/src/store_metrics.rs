@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, async_trait};
 use bowline_store::{LineStore, StoreError};
 use bowline_subsystem::StoreMetricsCollector;
 use bowline_types::Timestamp;

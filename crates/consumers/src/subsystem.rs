@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_http::LongPollLimit;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{NamedFinding, ShutdownSignal};
+use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait};
 use bowline_store::{Migration, StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_cluster::{MemberResetMode, PeerCallHandler, reset_member};
+use bowline_runtime::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::io::AsyncWriteExt as _;
@@ -82,7 +82,7 @@ impl DatabaseCopyRegistry {
 impl PeerCallHandler for DatabaseCopyRegistry {
     async fn call(&self, _: &str, request: Bytes) -> Result<Bytes, String> {
         let copies = self.clone();
-        let chunk = tokio::task::spawn_blocking(move || copies.read(&request)).await;
+        let chunk = bowline_runtime::spawn_blocking(move || copies.read(&request)).await;
         chunk.map_err(Error::failed).flatten().map_err(|error| error.to_string())
     }
 }
@@ -100,7 +100,7 @@ impl CoordinatorMember {
         let member = Arc::clone(self);
         let ticket = Uuid::new_v4();
         let (fixed, waiting) = oneshot::channel();
-        let copying = tokio::spawn(async move { member.copy_database(Some(fixed)).await });
+        let copying = bowline_runtime::spawn(async move { member.copy_database(Some(fixed)).await });
         self.copies.lock_in_progress().insert(ticket, (copying, Instant::now()));
         // Wait until the copy's point in time is fixed, which the task signals by dropping the sender.
         let _ = waiting.await;

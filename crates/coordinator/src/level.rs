@@ -3,8 +3,8 @@
 //! Each member copies the log's level into its database, where a rollback checks it. A rollout never starts a release that
 //! could not read the log.
 
-use async_trait::async_trait;
 use bowline_cluster::BASE_LEVEL;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_store::features::{self, ClusterLog, Feature, NodeFeatureLevel, Release};
 

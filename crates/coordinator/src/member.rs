@@ -6,9 +6,8 @@ use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_cluster::{AgentWorkload, Cluster, NodeClusterStatus, RegistryWriteCondition};
-use bowline_runtime::{MetricsHandle, ShutdownSignal};
+use bowline_runtime::{MetricsHandle, ShutdownSignal, async_trait};
 use bowline_types::{Secret, StoreId, TenantId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -41,7 +41,7 @@ impl AdminOperationTracker {
         let id = Uuid::new_v4();
         let (result, progress) = watch::channel(None);
         operations.push_back((id, progress));
-        tokio::spawn(async move { drop(result.send(Some(work.await))) });
+        bowline_runtime::spawn(async move { drop(result.send(Some(work.await))) });
         Ok(id)
     }
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_cluster::{CallError, ClusterEventLevel, PeerCallHandler};
+use bowline_runtime::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;

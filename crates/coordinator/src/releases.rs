@@ -182,7 +182,7 @@ impl CoordinatorMember {
             .await?;
         services.download(upgrade, &path, &program, PROGRAM_BYTES_MAX).await?;
         let checked = (program.clone(), version.clone(), upgrade.keys.clone());
-        tokio::task::spawn_blocking(move || verify(&checked.0, &checked.1, &checked.2))
+        bowline_runtime::spawn_blocking(move || verify(&checked.0, &checked.1, &checked.2))
             .await
             .map_err(Error::failed)??;
         fs::set_permissions(&program, Permissions::from_mode(0o700))?;

@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_cluster::{
     ClusterError, MemberResetMode, PeerCallHandler, SavedMemberSettings, StandbyListener, call_direct,
     reset_member,
 };
-use bowline_runtime::ShutdownSignal;
+use bowline_runtime::{ShutdownSignal, async_trait};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

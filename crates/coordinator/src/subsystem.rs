@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_cluster::{ClusterNode, NodeClusterStatus};
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{NamedFinding, TaskSupervisor};
+use bowline_runtime::{NamedFinding, TaskSupervisor, async_trait};
 use bowline_store::StoreError;
 use bowline_subsystem::{
     BackupCopyOutcome, BackupFiles, BackupFilesError, BuiltSubsystem, CheckContext, CheckName, FactSource,

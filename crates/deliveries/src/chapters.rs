@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_causation::calls::ACTION_INITIATOR;
 use bowline_causation::work::{StoryWorkItem, WorkListPosition, WorkState};
 use bowline_causation::{DeliveryIndex, DeliveryStatus};
 use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepSource};
+use bowline_runtime::async_trait;
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;

@@ -6,13 +6,13 @@
 use std::fmt::{self, Debug};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::Provenance;
 use bowline_causation::call::RequestContent;
 use bowline_causation::calls::{ACTION_INITIATOR, CallError, CallProblem, CallState};
 use bowline_causation::gate::EffectPermit;
 pub use bowline_outbound::call::RESULT_BYTES_MAX;
 use bowline_outbound::owner::OwnerKind;
+use bowline_runtime::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::tables::{ClaimedJob, JobRecord};

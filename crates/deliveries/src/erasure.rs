@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use bowline_causation::{ErasedPayloadCopyRemover, names};
+use bowline_runtime::async_trait;
 use bowline_store::sql::{Statement, dialects, sql};
 use bowline_store::{Engine, StoreError, StoredEvent, writing};
 use bowline_types::StreamId;

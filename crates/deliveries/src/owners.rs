@@ -10,8 +10,8 @@ mod cache;
 use std::fmt;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_outbound::owner::OwnerKind;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_types::{TenantId, Timestamp};
 use serde_json::Value;

@@ -10,9 +10,9 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_outbound::destination::ActionDestination;
 use bowline_outbound::guard::ProtectedDestinations;
+use bowline_runtime::async_trait;
 use bowline_store::{Diagnostics, StoreError};
 use bowline_types::TenantId;
 use futures_util::future::BoxFuture;

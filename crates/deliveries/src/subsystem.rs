@@ -8,10 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::DeliveryIndex;
 use bowline_outbound::guard::SimulatedTransport;
-use bowline_runtime::{Clock, Fact, NamedFinding, TraceContext, parse_secrets_key};
+use bowline_runtime::{Clock, Fact, NamedFinding, TraceContext, async_trait, parse_secrets_key};
 use bowline_store::{
     Diagnostics, EncodedColumn, Engine, LineStore, Migration, StoreError, StoreSnapshot, is_json,
 };

@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_archive::Archiver;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{CheckFinding, Fact, HealthCheck, NamedFinding};
+use bowline_runtime::{CheckFinding, Fact, HealthCheck, NamedFinding, async_trait};
 use bowline_store::continuity::CarryOverTable;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,

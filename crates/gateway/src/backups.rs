@@ -5,9 +5,8 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
 use bowline_line::checks::BackupFacts;
-use bowline_runtime::Fact;
+use bowline_runtime::{Fact, async_trait};
 use bowline_types::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::ConnectInfo;
@@ -17,7 +16,7 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use axum::routing::get;
 use bowline_http::with_common_middleware;
 use bowline_line::checks::{BackupFacts, ClockOffset, NodeFacts};
-use bowline_runtime::{Fact, NamedFinding};
+use bowline_runtime::{Fact, NamedFinding, async_trait};
 use bowline_store::{DiagnosisScope, Diagnostics, StoreFacts};
 use bowline_subsystem::{CheckContext, HealthResponseSource, SelfDiagnostics};
 use bowline_types::parse_foreign;

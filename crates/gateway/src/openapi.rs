@@ -102,7 +102,7 @@ impl OpenApiDocumentCache {
         }
         // Build it in a separate task. Otherwise, callers that disconnect early would restart the work each
         // time.
-        let writing = tokio::spawn(async move { json.get_or_init(write).await.clone() });
+        let writing = bowline_runtime::spawn(async move { json.get_or_init(write).await.clone() });
         writing.await.map_err(|error| error.to_string())?
     }
 }

@@ -51,7 +51,7 @@ impl<T: Clone + Send + 'static> SingleFlightCache<T> {
                     let compute = compute();
                     let time_max = self.compute_time_max;
                     // Spawn a task, so that the computation survives a caller that stops waiting.
-                    let task = tokio::spawn(async move {
+                    let task = bowline_runtime::spawn(async move {
                         if let Ok(found) = timeout(time_max, compute).await {
                             *last.lock().unwrap_or_else(PoisonError::into_inner) =
                                 Some((Instant::now(), found));

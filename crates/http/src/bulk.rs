@@ -70,7 +70,7 @@ impl BulkScheduler {
             tokio::time::sleep_until(end).await;
         }
         let (end, ended) = oneshot::channel();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             drop(tokio::time::timeout(PERMIT_HOLD_TIME_MAX, ended).await);
             drop(permit);
         });

@@ -17,7 +17,7 @@ pub(crate) fn discard(mut body: Body) {
     if body.size_hint().lower() > BYTES_MAX {
         return;
     }
-    tokio::spawn(tokio::time::timeout(TIME_MAX, async move {
+    bowline_runtime::spawn(tokio::time::timeout(TIME_MAX, async move {
         let mut bytes = 0;
         while bytes <= BYTES_MAX
             && let Some(Ok(frame)) = body.frame().await

@@ -145,7 +145,7 @@ impl HttpServer {
     /// Some connections did not end within `grace` and are cut off.
     pub async fn run(self, shutdown: ShutdownSignal, grace: Duration) -> Result<(), Error> {
         if let Some(tls) = &self.tls {
-            tokio::spawn(tls.clone().reload_periodically(self.stopping()));
+            bowline_runtime::spawn(tls.clone().reload_periodically(self.stopping()));
         }
         loop {
             tokio::select! {
@@ -204,7 +204,7 @@ impl HttpServer {
             .max_concurrent_streams(STREAMS_MAX)
             .max_send_buf_size(STREAM_UNSENT_BYTES_MAX);
         let header_time = self.header_timeout;
-        tokio::spawn(self.background.movable(async move {
+        bowline_runtime::spawn(self.background.movable(async move {
             let Some(tls) = tls else {
                 let connection = http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
                 return ends
@@ -253,7 +253,7 @@ struct Http2RequestExecutor(BackgroundRuntime);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Http2RequestExecutor {
     fn execute(&self, work: F) {
-        tokio::spawn(self.0.movable(work));
+        bowline_runtime::spawn(self.0.movable(work));
     }
 }
 

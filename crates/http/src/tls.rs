@@ -95,7 +95,7 @@ impl ListenerTls {
         let mut last_logged_problem = String::new();
         while tokio::time::timeout(RELOAD_INTERVAL, stopping.begun()).await.is_err() {
             let certificate = Arc::clone(&self.certificate);
-            let read_again = tokio::task::spawn_blocking(move || certificate.reload()).await;
+            let read_again = bowline_runtime::spawn_blocking(move || certificate.reload()).await;
             match read_again.unwrap_or(Ok(false)) {
                 Ok(is_new) => {
                     if is_new {

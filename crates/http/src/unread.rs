@@ -40,7 +40,7 @@ impl SlowReaderLimit {
         let parts = u32::try_from(bytes.div_ceil(READ_BYTES_PER_TIMEOUT_MIN)).unwrap_or(u32::MAX);
         let time_max = self.stall_max.saturating_mul(parts.saturating_add(1));
         let closing = Arc::clone(&self.closing);
-        let waiting = tokio::spawn(async move {
+        let waiting = bowline_runtime::spawn(async move {
             tokio::time::sleep(time_max).await;
             counter!(SLOW_READERS).increment(1);
             closing.notify_one();

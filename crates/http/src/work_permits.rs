@@ -48,7 +48,7 @@ impl LongWorkPermit {
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let task = tokio::spawn(async move {
+        let task = bowline_runtime::spawn(async move {
             let _turn = self;
             work.await
         });

@@ -2,9 +2,9 @@
 //!
 //! The block's hash is compared too, because the indexer may not have seen a reorg yet.
 
-use async_trait::async_trait;
 use bowline_causation::calls::EvmFinality;
 use bowline_evm::{EvmRpcClient, EvmRpcError};
+use bowline_runtime::async_trait;
 use bowline_store::StoredEvent;
 use serde::Deserialize;
 

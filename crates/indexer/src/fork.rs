@@ -173,7 +173,7 @@ impl ChainIndexer<'_> {
         let drafts = events.iter().map(|event| position.author.retraction(event));
         let drafts = drafts.collect::<Result<Vec<_>, _>>().map_err(IndexingRoundError::Stuck)?;
         let key = std::sync::Arc::clone(&self.chain.key);
-        let signed = tokio::task::spawn_blocking(move || sign_events(drafts, &key)).await;
+        let signed = bowline_runtime::spawn_blocking(move || sign_events(drafts, &key)).await;
         let signed = signed.map_err(|e| IndexingRoundError::Stuck(e.to_string()))?;
         let signed =
             signed.map_err(|e| IndexingRoundError::Stuck(format!("an event can't be signed: {e}")))?;

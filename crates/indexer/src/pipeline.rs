@@ -52,8 +52,8 @@ impl ChainIndexer<'_> {
         let (signed_to, mut signed) = mpsc::channel(STEPS_WAITING_MAX);
         let fetcher = RangeFetcher { reader: self.reader(rpc), size: Arc::clone(&self.chain.range) };
         let signer = self.signer()?;
-        let _fetching = PipelineStageTask(tokio::spawn(fetcher.run(from, to, fetched_to)));
-        let _signing = PipelineStageTask(tokio::spawn(async move {
+        let _fetching = PipelineStageTask(bowline_runtime::spawn(fetcher.run(from, to, fetched_to)));
+        let _signing = PipelineStageTask(bowline_runtime::spawn(async move {
             while let Some(steps) = fetched.recv().await {
                 let steps = match steps {
                     Ok(steps) => steps,

@@ -5,11 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_evm::{EndpointLimits, EvmRpcClient, endpoint_addresses};
 use bowline_line::SharedSigner;
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor};
+use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_store::{Lease, LineStore, StoreError};
 use bowline_ves::{SecretKey, SequencerSigner};
 use futures_util::future::join_all;

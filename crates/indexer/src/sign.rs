@@ -97,7 +97,7 @@ impl BlockRangeEventSigner {
             let entries = Arc::clone(&entries);
             let signer = self.clone();
             let to = expected.min(from + CHUNK_EVENTS);
-            tokio::task::spawn_blocking(move || signer.sign_chunk(&entries[from..to]))
+            bowline_runtime::spawn_blocking(move || signer.sign_chunk(&entries[from..to]))
         };
         let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(threads);
         let mut events = Vec::with_capacity(expected);

@@ -6,11 +6,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::calls::EvmFinality;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{Fact, NamedFinding};
+use bowline_runtime::{Fact, NamedFinding, async_trait};
 use bowline_store::{SourceInconsistency, StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, FactSource, KeyFileError, ProcessRole, Subsystem,

@@ -161,7 +161,7 @@ impl GroupCommitSequencer {
             under_way.wait_until_written().await;
             group.prepared = self.writer.reprepare_if_outdated(group.prepared).await;
             let writer = self.writer.clone();
-            under_way.0 = Some(tokio::spawn(async move { writer.commit(group).await }));
+            under_way.0 = Some(bowline_runtime::spawn(async move { writer.commit(group).await }));
         }
         under_way.wait_until_written().await;
         Ok(())

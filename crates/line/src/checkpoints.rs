@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_tlog::{Evidence, Inclusion};
 use bowline_types::{BatchId, Code};

@@ -8,7 +8,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{AgentKeyRecord, LineStore, SequencerKeyRecord, StoreError, StoredEvent};
 use bowline_types::{TenantId, Timestamp};
 use bowline_ves::erasure::{Erasure, ErasureError};

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::key_bundles::MlDsaSignatures;
 use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
 use bowline_types::StreamId;

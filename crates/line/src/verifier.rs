@@ -312,7 +312,7 @@ impl EventVerifier {
             };
             match has_other_tenant {
                 // Use a thread of the request's own runtime, which may be the background runtime.
-                true => drop(tokio::task::spawn_blocking(job)),
+                true => drop(bowline_runtime::spawn_blocking(job)),
                 false => rayon::spawn(job),
             }
             let part = verdict.await;

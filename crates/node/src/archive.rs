@@ -5,9 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_archive::Config;
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::archive::{ArchiveFileStore, FileRevision};
 
 use crate::backup::{BackupDestinationOptions, BackupStorageLocation};

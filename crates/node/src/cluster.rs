@@ -5,19 +5,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_agents::AgentSubsystem;
 use bowline_coordinator::hosting::{self, AgentHostingStatus};
 use bowline_coordinator::{
     ClusterSettings, CoordinatorDependencies, CoordinatorSubsystem, Error, MemberEventLogState, NodeServices,
     UpgradeConfig,
 };
-use bowline_runtime::ShutdownSignal;
+use bowline_runtime::spawn_blocking;
+use bowline_runtime::{ShutdownSignal, async_trait};
 use bowline_store::{Engine, PostgresSnapshot, SqliteSnapshot, StoreError, StoreSnapshot, copy_sqlite};
 use bowline_types::Secret;
 use futures_util::TryStreamExt as _;
 use tokio::io::AsyncWriteExt as _;
-use tokio::task::spawn_blocking;
 
 use crate::data::{ROTATED_FILE, SECRETS_FILE, configured_secrets_key};
 use crate::subsystem_list::{ClusterContext, schema};

@@ -97,7 +97,7 @@ impl DiskMonitor {
         while !shutdown.has_begun() {
             space_state.borrow_and_update();
             let watch = self.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || watch.activate()).await {
+            if let Err(error) = bowline_runtime::spawn_blocking(move || watch.activate()).await {
                 return Err(TaskError { task: "disk", cause: error.to_string() });
             }
             tokio::select! {

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_approvals::{DocumentArchive, DocumentsConfig};
+use bowline_runtime::async_trait;
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path as Key;
 

@@ -214,7 +214,7 @@ async fn with_store(
     database: &DatabaseArgs,
     work: impl AsyncFnOnce(&DirectlyOpenedStore) -> CommandResult,
 ) -> CommandResult {
-    let direct = database.open().await?;
+    let direct = Box::pin(database.open()).await?;
     let outcome = work(&direct).await;
     direct.close().await;
     outcome

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{LineStore, StoreError, StoredEvent, Tx, TxWork};
 use bowline_types::StreamId;
 

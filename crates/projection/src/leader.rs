@@ -8,8 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bowline_runtime::{Clock, ShutdownSignal};
+use bowline_runtime::{Clock, ShutdownSignal, async_trait};
 use bowline_store::{Lease, LineStore, StoreError};
 use tokio::time::Instant;
 use uuid::Uuid;

@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ::metrics::{counter, gauge};
-use async_trait::async_trait;
-use bowline_runtime::{Clock, FailureStreak, ShutdownSignal};
+use bowline_runtime::{Clock, FailureStreak, ShutdownSignal, async_trait};
 use bowline_store::{
     CursorAdvance, CursorLag, DeadLetter, DeadLetterRetryOutcome, Lease, LetterReason, LineStore, ReadQuery,
     StoreError, StoredEvent,

@@ -9,7 +9,6 @@ mod breaker;
 mod checks;
 mod clock;
 mod commit;
-mod compute;
 mod duration;
 mod exposition;
 mod failure_streak;
@@ -32,19 +31,20 @@ mod rotating_key;
 mod sealer;
 #[cfg(feature = "sealing")]
 mod secrets_key;
+mod spawn;
 mod tasks;
 mod telemetry;
 pub mod traces;
 
 pub use background::BackgroundRuntime;
 pub use backoff::Backoff;
+pub use bowline_async_trait::async_trait;
 pub use breaker::{
     BreakerAdmission, BreakerPermit, BreakerPolicy, BreakerState, BreakerStateMachine, CircuitBreaker,
 };
 pub use checks::{CheckEvidence, CheckFinding, CheckStatus, Fact, HealthCheck, NamedFinding};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use commit::{build_commit, set_build_commit};
-pub use compute::compute;
 pub use duration::duration_with_unit;
 pub use failure_streak::FailureStreak;
 pub use fair_queue::FairQueue;
@@ -63,6 +63,7 @@ pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};
 pub use sealer::{SealError, SecretSealer};
 #[cfg(feature = "sealing")]
 pub use secrets_key::parse_secrets_key;
+pub use spawn::{BlockingTask, compute, spawn, spawn_blocking};
 pub use tasks::{ShutdownSignal, TaskError, TaskSupervisor};
 pub use telemetry::{LogFormat, MetricsHandle, TelemetryError, install_logs, install_metrics};
 pub use traces::TraceContext;

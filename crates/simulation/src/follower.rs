@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::{
     Projection, ProjectionEffects, ProjectionError, ProjectionKind, Projector, ProjectorSettings, effects,
 };
+use bowline_runtime::async_trait;
 use bowline_store::tables::sqlite::StatementError;
 use bowline_store::{Migration, StoreError, StoredEvent, TxConnection};
 use bowline_subsystem::{BuiltSubsystem, Subsystem, SubsystemDependencies, SubsystemError};

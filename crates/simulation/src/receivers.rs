@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_deliveries::{ConnectionLost, SimulatedTransport, TransportRequest, TransportResponse};
+use bowline_runtime::async_trait;
 
 use crate::rng::Rng;
 

@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 

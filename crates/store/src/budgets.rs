@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::Timestamp;
 
 use crate::StoreError;

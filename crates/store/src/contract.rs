@@ -6,8 +6,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bowline_runtime::BackgroundRuntime;
+use bowline_runtime::{BackgroundRuntime, async_trait};
 
 use crate::audit_log::AuditStore;
 use crate::budgets::BudgetStore;

@@ -3,11 +3,11 @@
 //! The event passes the same checks as a client's, including schemas and reserved stores. It has a dedicated
 //! signer, so it cannot be mistaken for a journal event.
 
-use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausationJournal, NewJournalEvent, names, parse_arguments,
 };
 use bowline_line::authorship::is_node_store;
+use bowline_runtime::async_trait;
 use bowline_types::{StoreId, StreamId};
 use futures_util::future::try_join;
 use serde::Deserialize;

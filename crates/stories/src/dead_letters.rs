@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_causation::work::{StoryWorkItem, StoryWorkItemSource, WorkState};
+use bowline_runtime::async_trait;
 use bowline_store::{DeadLetter, DeadLetterFilter, DeadLetterOrder, LetterStatus, LineStore, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Envelope;

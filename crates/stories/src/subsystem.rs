@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::{Extension, Router};
 use bowline_causation::{ActionKind, names};
 use bowline_http::openapi::OpenApiFragment;
+use bowline_runtime::async_trait;
 use bowline_subsystem::{BuiltSubsystem, Subsystem, SubsystemDependencies, SubsystemError};
 use bowline_types::{Limits, StoreId};
 

@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{StoreError, StoreSnapshot};
 
 use crate::AuditFault;

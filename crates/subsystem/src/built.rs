@@ -8,12 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::{AutomationRegistry, PortError};
 use bowline_http::{ApiError, ClusterApiKeyRegistry};
 use bowline_line::explain::LifecycleStepSource;
-use bowline_runtime::{MetricsHandle, TaskSupervisor, TraceContext};
+use bowline_runtime::{MetricsHandle, TaskSupervisor, TraceContext, async_trait};
 use bowline_store::StoreError;
 use bowline_store::sealed_columns::SealedColumn;
 use bowline_types::{EventId, Secret, TenantId};

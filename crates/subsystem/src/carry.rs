@@ -3,7 +3,7 @@
 //! The node copies the subsystem's [`Subsystem::carried_tables`](crate::Subsystem::carried_tables), and
 //! reapplies their entries before it serves requests.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 

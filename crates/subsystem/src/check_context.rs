@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bowline_runtime::{Fact, HealthCheck, NamedFinding};
+use bowline_runtime::{Fact, HealthCheck, NamedFinding, async_trait};
 use bowline_store::{Diagnostics, StoreFacts};
 use bowline_types::Timestamp;
 use serde_json::Value;

@@ -17,9 +17,8 @@ mod role;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::NamedFinding;
+use bowline_runtime::{NamedFinding, async_trait};
 use bowline_store::continuity::CarryOverTable;
 use bowline_store::{EncodedColumn, Migration, StoreError, StoreSnapshot};
 use bowline_types::{StoreId, StreamId};

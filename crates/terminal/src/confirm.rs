@@ -58,7 +58,7 @@ pub async fn prompt_yes_no(question: &str, undone: &str) -> Result<(), CommandEr
         .with_hint("pass --yes to confirm"));
     }
     output::print_message(&format!("{question} [y/N]"));
-    let answer = tokio::task::spawn_blocking(|| {
+    let answer = bowline_runtime::spawn_blocking(|| {
         let mut line = String::new();
         io::stdin().lock().read_line(&mut line).map(|_| line)
     });

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::ActionRecord;
 use bowline_deliveries::{
     ActionAuthor, ActionDestination, ApprovalRequiredAction, DeliveryService, DestinationSenderLookup,
     ProtectedDestinations, ReadApprovalRequiredActionsFn, UnauthorizedDestinationSender, masked_destination,
 };
+use bowline_runtime::async_trait;
 use bowline_store::{Diagnostics, Engine, StoreError};
 use bowline_types::TenantId;
 use uuid::Uuid;

@@ -3,8 +3,8 @@
 //! Watches store one payload field. Averages and counters are keyed by the payload's `agent_id`, so they can
 //! be found only while the payload exists.
 
-use async_trait::async_trait;
 use bowline_causation::ErasedPayloadCopyRemover;
+use bowline_runtime::async_trait;
 use bowline_store::{Engine, StoreError, StoredEvent, writing};
 use bowline_types::StreamId;
 use uuid::Uuid;

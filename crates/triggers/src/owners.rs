@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::{JobStore, NewJob};
 use bowline_deliveries::{
     JobOwner, JobOwnerAuthorRevision, JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind,
 };
 use bowline_line::event_json;
+use bowline_runtime::async_trait;
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{Timestamp, parse_foreign, public_tenant};
 use bowline_ves::Payload;

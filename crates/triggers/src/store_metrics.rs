@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_deliveries::DeliveryService;
+use bowline_runtime::async_trait;
 use bowline_store::{LineStore, StoreError};
 use bowline_subsystem::StoreMetricsCollector;
 use metrics::{counter, gauge};

@@ -5,8 +5,8 @@
 
 use std::collections::HashSet;
 
-use async_trait::async_trait;
 use bowline_causation::{ActionKind, AgentSubscription, AgentSubscriptionService};
+use bowline_runtime::async_trait;
 use bowline_store::sql::{decode, sql};
 use bowline_types::{AgentId, TenantId};
 use serde_json::{Map, json};

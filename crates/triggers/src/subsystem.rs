@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use bowline_causation::AgentSubscriptionService;
 use bowline_deliveries::tables::{JobStore, QueueFacts};
@@ -15,7 +14,7 @@ use bowline_deliveries::{
     ReadApprovalRequiredActionsFn,
 };
 use bowline_http::openapi::OpenApiFragment;
-use bowline_runtime::{Clock, Fact, MetricsHandle, NamedFinding};
+use bowline_runtime::{Clock, Fact, MetricsHandle, NamedFinding, async_trait};
 use bowline_store::{Diagnostics, EncodedColumn, LineStore, Migration, StoreError, StoreSnapshot, is_json};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, FactSource, ProcessRole, Subsystem,

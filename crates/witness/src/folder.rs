@@ -165,7 +165,7 @@ impl WitnessFolder {
     ) -> Result<T, Error> {
         let folder = self.clone();
         let origin = origin.to_owned();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = bowline_runtime::spawn_blocking(move || {
             let mut connection = folder.connection.lock().unwrap_or_else(PoisonError::into_inner);
             let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
             let result = work(&WitnessTransaction { sql: &transaction, folder: &folder, origin: &origin })?;

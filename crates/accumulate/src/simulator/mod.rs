@@ -133,9 +133,9 @@ impl AccumulateSimulator {
                 tracing::error!(component = "accumulate", error = %problem, "The simulator stopped");
             }
         };
-        let mut tasks = vec![tokio::spawn(server)];
+        let mut tasks = vec![bowline_runtime::spawn(server)];
         if block_ms > 0 {
-            tasks.push(tokio::spawn(produce_blocks(Arc::clone(&shared))));
+            tasks.push(bowline_runtime::spawn(produce_blocks(Arc::clone(&shared))));
         }
         Ok(Self { shared, address, tasks })
     }

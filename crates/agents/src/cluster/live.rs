@@ -64,7 +64,7 @@ impl ClusterMember {
 
     pub(super) fn relay_hops_to(&self, node: &str) {
         if self.0.live.subscribers().insert(node.to_owned(), Instant::now()).is_none() {
-            tokio::spawn(self.clone().relay(node.to_owned(), self.host().traces().subscribe()));
+            bowline_runtime::spawn(self.clone().relay(node.to_owned(), self.host().traces().subscribe()));
         }
     }
 

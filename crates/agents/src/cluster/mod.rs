@@ -18,13 +18,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_cluster::{
     AgentMove, AgentWorkload, Cluster, ClusterSettings, EventLogLocation, NodeClusterStatus, NodeLoad,
     RebalanceStrategy, ReplayReport, WorkloadError,
 };
 use bowline_line::EventLogHandle as Line;
-use bowline_runtime::{ShutdownSignal, TaskSupervisor, compute};
+use bowline_runtime::{ShutdownSignal, TaskSupervisor, async_trait, compute};
 use bowline_types::Secret;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

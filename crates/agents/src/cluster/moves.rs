@@ -146,7 +146,7 @@ impl ClusterMember {
                 .concat()
                 .await
         };
-        tokio::spawn(all).await.map_err(|error| error.to_string())
+        bowline_runtime::spawn(all).await.map_err(|error| error.to_string())
     }
 
     async fn transfer_unit(&self, transfer: AgentTransfer) -> Vec<AgentMove> {

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_cluster::{CallError, Cluster, EventLogLocation, PeerCallHandler, RebalanceStrategy};
+use bowline_runtime::async_trait;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
@@ -76,7 +76,7 @@ impl ClusterMember {
         let guard = done.clone().drop_guard();
         let member = self.clone();
         let paused = nodes.clone();
-        let resuming = tokio::spawn(async move {
+        let resuming = bowline_runtime::spawn(async move {
             done.cancelled().await;
             // A node that misses this request resumes after its own timeout.
             let resume = PeerRequest::Resume(id);
@@ -155,7 +155,7 @@ impl ClusterMember {
         let pause = self.host().checkpoint().await.map_err(|fault| fault.to_string())?;
         self.backup_pauses().insert(id, pause);
         let member = self.clone();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             tokio::time::sleep(PAUSE_TIME_MAX).await;
             member.backup_pauses().remove(&id);
         });

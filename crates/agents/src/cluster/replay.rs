@@ -49,7 +49,9 @@ impl ClusterMember {
     /// Replays the queue. Runs to completion even if the caller stops waiting, so that two replays never overlap.
     pub(super) async fn replay(&self) -> Result<ReplayReport, String> {
         let member = self.clone();
-        tokio::spawn(async move { member.replay_pages().await }).await.map_err(|error| error.to_string())?
+        bowline_runtime::spawn(async move { member.replay_pages().await })
+            .await
+            .map_err(|error| error.to_string())?
     }
 
     async fn replay_pages(&self) -> Result<ReplayReport, String> {

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausationJournal, CausedBy, EventRef, NewJournalEvent, names,
     parse_arguments,
 };
 use bowline_cluster::NodeClusterStatus;
+use bowline_runtime::async_trait;
 use bowline_store::features::Release;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::TenantId;

@@ -2,11 +2,10 @@
 //!
 //! A cluster member that cannot confirm that its replica is current reports every agent as stopped.
 
-use async_trait::async_trait;
 use bowline_causation::calls::{AgentDispatchState, HostedAgentDirectory, call_id};
 use bowline_causation::names;
 use bowline_causation::work::{StoryWorkItem, StoryWorkItemSource, WorkState};
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::StoreError;
 use bowline_types::{AgentId, TenantId};
 use bowline_ves::Envelope;

@@ -122,7 +122,8 @@ impl AgentMessageRouter {
             let router = self.clone();
             // This runs in a separate task, because a stored message must reach its mailbox even if the
             // client disconnects.
-            let kept = tokio::spawn(async move { router.persist_and_deliver(routed, Vec::new()).await });
+            let kept =
+                bowline_runtime::spawn(async move { router.persist_and_deliver(routed, Vec::new()).await });
             let kept = self.0.store.await_with_quorum(kept).await.map_err(store_fault_to_send_error)?;
             kept.map_err(|_| SendError::new(FailureReason::Unavailable, "the node is shutting down"))??
         } else if self.0.store.is_replicated() {

@@ -119,7 +119,7 @@ impl ContractNetService {
         self.add(tenant_id, task.clone(), request.proposals_max);
         let run =
             ContractNetRun { tasks: self.clone(), task_id: task.task_id, request, origin, replies: answers };
-        tokio::spawn(run.run(task.asked));
+        bowline_runtime::spawn(run.run(task.asked));
         Ok(task)
     }
 

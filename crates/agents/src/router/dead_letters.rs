@@ -66,7 +66,7 @@ impl AgentMessageRouter {
         let router = self.clone();
         // This runs in a separate task, because a stored message must reach its mailbox even if the operator
         // disconnects.
-        tokio::spawn(async move { router.replay_all(letters, ids).await })
+        bowline_runtime::spawn(async move { router.replay_all(letters, ids).await })
             .await
             .map_err(|_| shutting_down_error())?
     }

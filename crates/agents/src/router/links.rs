@@ -9,9 +9,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_cluster::{CallError, PeerCallHandler};
-use bowline_runtime::Quota;
+use bowline_runtime::{Quota, async_trait};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_cluster::{CallError, NodeClusterStatus, PeerCallHandler};
 use bowline_http::ApiError;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, Code};
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -269,7 +269,7 @@ impl HostedAgentState {
         let job = self.jobs.begin(origin.tenant_id, agent, self.host.clock().now());
         let open = Arc::clone(self);
         let job_id = job.job_id;
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             open.jobs.mark_running(job_id);
             let answer = reply.await;
             let answer = answer.map(|answer| AgentMessageResponse::from_message(&open.host, &answer));

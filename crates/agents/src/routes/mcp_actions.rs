@@ -138,7 +138,7 @@ impl ActionTools {
         // The submission continues after a timeout. Otherwise a database that is consistently this slow would
         // never accept a call.
         let tools = self.clone();
-        let submitted = tokio::spawn(async move {
+        let submitted = bowline_runtime::spawn(async move {
             let _waiting = waiting;
             Box::pin(tools.query::<NamedActionCall>(NamedActionRequest::Call(Box::new(request)))).await
         });

@@ -215,7 +215,7 @@ fn organization_required_error(problem: &str) -> ApiError {
 async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, HostError>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::spawn(work).await.map_err(|error| internal_error(&error))?.map_err(ApiError::from)
+    bowline_runtime::spawn(work).await.map_err(|error| internal_error(&error))?.map_err(ApiError::from)
 }
 
 /// Runs a long read outside of the threads that serve connections.

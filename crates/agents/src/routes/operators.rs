@@ -34,7 +34,7 @@ impl HostedAgentState {
     fn record_audit_entry_in_background(&self, principal: Principal, name: &'static str, subject: String) {
         let line = self.host.line().clone();
         let action = AuditAction { tenant_id: TenantId::NIL, name, subject };
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             principal.record_audit_entry(line.store.as_ref(), line.clock.now(), action).await
         });
     }

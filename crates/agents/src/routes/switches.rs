@@ -98,7 +98,7 @@ impl HostedAgentState {
             tokio::join!(self.execute_on_peers::<()>(&request, &mut silent), run_to_completion(change));
         if self.member.is_some() && !(self.wait_for_commit().await.is_ok() && halt.is_superseded(&self.host))
         {
-            tokio::spawn(halt.commit_when_possible(self.host.clone(), by));
+            bowline_runtime::spawn(halt.commit_when_possible(self.host.clone(), by));
             let problem = "only the reachable nodes have stopped their agents, because this node has no majority; the others \
                            stop when it rejoins them, or when you repeat the command there";
             return Err(ApiError::new(Code::OutcomeUnknown, problem));

@@ -6,11 +6,11 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionKind, ActionRequest, CausedBy, EventRef, Initiator, TIMER_INITIATOR,
 };
 use bowline_cluster::{CallError, EventLogLocation, PeerCallHandler};
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, TenantId, Timestamp, parse_foreign};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

@@ -14,7 +14,7 @@ mod sqlite;
 mod store;
 mod target;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
 use std::fmt::Debug;
 use std::ops::RangeInclusive;

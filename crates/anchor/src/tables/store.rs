@@ -6,8 +6,8 @@
 
 use std::ops::RangeInclusive;
 
-use async_trait::async_trait;
 use bowline_http::ReadScope;
+use bowline_runtime::async_trait;
 use bowline_store::{CommitmentRecord, Engine, Lease, StoreError, reading};
 use bowline_types::{BatchId, StreamId, Timestamp};
 use uuid::Uuid;

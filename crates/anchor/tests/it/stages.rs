@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_anchor::tables::AnchorSendState;
 use bowline_anchor::{AnchorStage, AnchorStageObserver};
+use bowline_runtime::async_trait;
 use serde_json::json;
 use tokio::sync::Notify;
 

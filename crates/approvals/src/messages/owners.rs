@@ -7,9 +7,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::{BreakerSettings, NewJob};
 use bowline_deliveries::{JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind};
+use bowline_runtime::async_trait;
 use bowline_store::{Engine, LineStore, StoreError};
 use bowline_types::{AgentId, EventId, TenantId};
 use serde_json::Value;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::calls::{CallApproval, CallApprovalService, CallError, CallWorkflow, ReviewWorkflow};
 use bowline_causation::{ActionError, AutomationRegistry, CausedBy};
+use bowline_runtime::async_trait;
 use bowline_types::TenantId;
 use bowline_ves::Hash;
 use bowline_workflow::call::{REVIEW_WORKFLOW_ID, review_workflow};

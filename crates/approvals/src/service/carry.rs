@@ -3,7 +3,7 @@
 //! A person keeps only the access that both the restored and the later state allow. A replaced password or
 //! login stays replaced, and the later passkeys apply.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 use bowline_store::{Engine, StoreError};
 use bowline_subsystem::CarryOverHandler;

@@ -9,11 +9,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_deliveries::tables::{NewJob, insert, lock_tags};
 use bowline_deliveries::{ActionSettingsProcessor, JobOwner};
 use bowline_projection::LeaderTask;
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::tables::sqlite::StatementError;
 use bowline_store::{Lease, StoreError};
 use bowline_types::{AgentId, TenantId, Timestamp};

@@ -3,8 +3,8 @@
 //! It acts with the rights of a non-administrator API key, and uses its idempotency key as the request's ID. It also
 //! takes the workflow's submit step, because no person owns the draft, but it never makes a decision.
 
-use async_trait::async_trait;
 use bowline_causation::{ActionError, ActionHandler, ActionRequest, CausationJournal, parse_arguments};
+use bowline_runtime::async_trait;
 use bowline_types::TenantId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -160,7 +160,7 @@ impl Drop for PeopleLock {
 async fn uncancellable<T: Send + 'static>(
     work: impl Future<Output = Result<T, ApprovalApiError>> + Send + 'static,
 ) -> Result<T, ApprovalApiError> {
-    tokio::spawn(work)
+    bowline_runtime::spawn(work)
         .await
         .map_err(|error| ApprovalApiError::new(500, "INTERNAL_ERROR", error.to_string()))?
 }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::{LeaderTask, Projector};
+use bowline_runtime::async_trait;
 use bowline_store::{Lease, ReadQuery, StoreError};
 use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};

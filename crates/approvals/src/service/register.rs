@@ -9,8 +9,8 @@ mod calls;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::LeaderTask;
+use bowline_runtime::async_trait;
 use bowline_store::{Lease, StoreError};
 use bowline_types::{EventId, TenantId, Timestamp};
 use bowline_ves::Hash;

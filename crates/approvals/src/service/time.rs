@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_projection::LeaderTask;
+use bowline_runtime::async_trait;
 use bowline_store::{Lease, StoreError};
 use bowline_types::{EventId, TenantId, Timestamp};
 use tokio::task::JoinSet;

@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use bowline_archive::{Archiver, Config};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{agent_key, append_at, at, draft, new_stream, signed, signer};
 use bowline_line::{CommitRange, EventLogDependencies, EventLogHandle, EventLogService, own_key_id};
-use bowline_runtime::{ManualClock, ShutdownSignal, TaskSupervisor};
+use bowline_runtime::{ManualClock, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_store::CommitmentOrigin;
 use bowline_store::archive::{self, ArchivalPolicy, ArchiveFileStore, FileRevision};
 use bowline_types::{CommandId, StreamId};

@@ -46,7 +46,7 @@ pub(crate) async fn run(settings: &BenchSettings, options: Options) -> Result<()
     let binary = node_binary(options.binary)?;
     let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
     let began = Instant::now();
-    fill(settings, &scratch.path().join("data"), options.blocks).await?;
+    Box::pin(fill(settings, &scratch.path().join("data"), options.blocks)).await?;
     let filled_secs = began.elapsed().as_secs_f64();
 
     let began = Instant::now();

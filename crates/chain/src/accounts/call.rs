@@ -6,13 +6,12 @@
 //! its transactions can ever execute. If the node cannot determine which transaction used the nonce, it stops and
 //! returns an error.
 
-use async_trait::async_trait;
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausationJournal, CausedBy, NewJournalEvent, names,
     parse_arguments,
 };
 use bowline_records::chain::CallResult;
-use bowline_runtime::PlantedDefect;
+use bowline_runtime::{PlantedDefect, async_trait};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,7 @@
 //! The bridge pulls blocks one at a time while its outbox has capacity. The producer never pushes to it, so the bridge
 //! cannot slow block production.
 
-use async_trait::async_trait;
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_ves::Hash;
 
 use crate::execution;

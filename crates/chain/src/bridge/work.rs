@@ -2,9 +2,9 @@
 //!
 //! A write belongs to the organization whose account signed its transaction. Any other write belongs to the node.
 
-use async_trait::async_trait;
 use bowline_causation::work::{StoryWorkItem, StoryWorkItemSource, WorkState};
 use bowline_causation::{CausationJournal, names};
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_types::{TenantId, Timestamp};
 use bowline_ves::Envelope;

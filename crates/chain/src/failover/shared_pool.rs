@@ -101,7 +101,7 @@ impl SharedTransactionPool {
             // Write in a separate task, so that a caller who disconnects does not cancel the other
             // submissions.
             let shared = Arc::clone(shared);
-            tokio::spawn(async move {
+            bowline_runtime::spawn(async move {
                 if let Some(pool) = &shared.shared_pool
                     && let Err(error) = pool.write_queue(&shared).await
                     && !error.is_known_outage()

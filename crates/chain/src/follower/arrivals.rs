@@ -40,7 +40,7 @@ impl VerifiedPeerStream {
     pub(super) fn new(mut stream: FrameStream, shared: Arc<SharedChainState>) -> Self {
         let (sender, verified) = mpsc::channel(VERIFIED_QUEUE_MAX);
         let runtime = shared.store.background().clone();
-        let task = tokio::spawn(runtime.movable(async move {
+        let task = bowline_runtime::spawn(runtime.movable(async move {
             loop {
                 let arrival = read_and_verify(&mut stream, &shared, &sender).await;
                 let is_last = arrival.is_err();

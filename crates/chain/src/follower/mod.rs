@@ -15,9 +15,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_projection::LeaderTask;
-use bowline_runtime::Backoff;
+use bowline_runtime::{Backoff, async_trait};
 use bowline_store::{Lease, StoreError};
 use tokio::time::sleep;
 

@@ -397,7 +397,7 @@ impl ChainLedger {
         let store = Arc::clone(&self.line.store);
         let stream = self.line.stream;
         let kept = self.snapshots.clone();
-        Some(tokio::spawn(async move {
+        Some(bowline_runtime::spawn(async move {
             let write = move || -> Result<SnapshotManifest, SnapshotError> {
                 let written = snapshots.write(&view)?;
                 snapshots.prune(keep)?;

@@ -15,9 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_projection::LeaderTask;
-use bowline_runtime::compute;
+use bowline_runtime::{async_trait, compute};
 use bowline_store::{Lease, StoreError};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

@@ -50,7 +50,7 @@ pub(super) async fn promote(
     let handle = chain.handle.clone();
     // Run in a separate task, so that the promotion continues if the client disconnects: the current
     // sequencer may already have yielded.
-    let promoted = tokio::spawn(async move { Box::pin(handle.promote(force)).await });
+    let promoted = bowline_runtime::spawn(async move { Box::pin(handle.promote(force)).await });
     promoted.await.map_err(ChainRpcError::from)?.map(Json).map_err(promotion_error)
 }
 

@@ -10,7 +10,6 @@ mod network_faults;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use bowline_accumulate::simulator::{
     AccumulateSimulator, FaultKind, Options, SimulatedIdentity, SimulatorFault,
 };
@@ -27,7 +26,7 @@ use bowline_chain::{
     SignedTransaction, Transaction, TransactionAction, receipts_root, transactions_root,
 };
 use bowline_conformance::wait_for_some as until;
-use bowline_runtime::{Clock, ShutdownSignal, SystemClock};
+use bowline_runtime::{Clock, ShutdownSignal, SystemClock, async_trait};
 use bowline_types::Secret;
 use bowline_ves::{Hash, SecretKey};
 use serde_json::{Value, json};

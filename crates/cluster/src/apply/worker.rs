@@ -12,10 +12,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
+use bowline_runtime::BlockingTask;
 use bowline_types::Timestamp;
 use openraft::EntryPayload;
 use tokio::sync::RwLock;
-use tokio::task::JoinHandle;
 
 use super::{ApplyJob, FrozenState, SnapshotData};
 use crate::codec::corruption_error;
@@ -32,7 +32,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_BYTES_MAX: usize = 2 << 20;
 const CHECKPOINTS_MAX: usize = 16;
 
-type ReplicaDigestTask = io::Result<JoinHandle<io::Result<ReplicaCheck>>>;
+type ReplicaDigestTask = io::Result<BlockingTask<io::Result<ReplicaCheck>>>;
 
 pub(crate) struct ApplyWorker {
     pub(crate) machine: Box<dyn StateMachine>,
@@ -184,7 +184,7 @@ impl ApplyWorker {
         let index = self.state.index();
         let frozen = self.freeze()?;
         let own = ReplicatedClusterState::from_rows(&self.machine.rows()?)?.digest()?;
-        Ok(tokio::task::spawn_blocking(move || {
+        Ok(bowline_runtime::spawn_blocking(move || {
             let mut digests = frozen.view.digests()?;
             drop(frozen);
             digests.insert("cluster".to_owned(), own);

@@ -121,7 +121,7 @@ impl PeerConnection {
             waiters: waiters.clone(),
             next_number: AtomicU64::new(0),
         };
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             let _closed = closed.clone().drop_guard();
             let (mut reader, writer) = tokio::io::split(stream);
             let receive = async {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 
 use super::server::{self, AuthenticatedPeer, ClusterPortHandler};
 use super::wire::{

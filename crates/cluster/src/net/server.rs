@@ -8,7 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -89,7 +89,7 @@ pub(crate) async fn listen(
         }
         let acceptor = acceptor.clone();
         let source = source.ip().to_canonical();
-        handshakes.push_back(tokio::spawn(async move {
+        handshakes.push_back(bowline_runtime::spawn(async move {
             if let Ok(Err(error)) =
                 timeout(HANDSHAKE_TIME_MAX, Box::pin(acceptor.accept(socket, source))).await
             {
@@ -120,7 +120,7 @@ impl PeerConnectionAcceptor {
         wire::write(&mut stream, wire::encode_frame(&welcome, HELLO_BYTES_MAX)?).await?;
         let caller = welcome.and(caller)?;
         let endpoint = self.endpoint.clone();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             let _permit = permit;
             let name = caller.name.clone();
             if let Err(error) = endpoint.clone().serve(caller, stream).await {
@@ -176,7 +176,7 @@ pub(crate) async fn serve_requests(
             let endpoint = endpoint.clone();
             let caller = caller.clone();
             let frames = frames.clone();
-            tokio::spawn(async move {
+            bowline_runtime::spawn(async move {
                 let reply = endpoint.handle(&caller, request).await;
                 if let Ok(frame) = encode(reply).or_else(|error| encode(Err(ClusterError::failed(error)))) {
                     let _ = frames.send(frame).await;

@@ -10,11 +10,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use bowline_runtime::spawn_blocking;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 
 use super::raft::RaftPeerLink;
 use super::wire::{self, ConnectionLane, PeerTlsStream, RaftRoute};

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_cluster::{CallError, PeerCallHandler, StandbyListener, call_direct, saved_member};
+use bowline_runtime::async_trait;
 use bytes::Bytes;
 
 use crate::rig::{InProcessCluster, WAIT_TIMEOUT};

@@ -93,7 +93,7 @@ pub(super) async fn plan(
             Ok(mut workbench) => is_new.then(|| workbench.restart().problem).flatten(),
         };
         let problem =
-            tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Some(error.to_string()));
+            bowline_runtime::spawn_blocking(check).await.unwrap_or_else(|error| Some(error.to_string()));
         if let Some(problem) = problem {
             return Err(CommandError::usage(problem));
         }

@@ -233,7 +233,7 @@ async fn serve(
     };
     let started = node.line().store.background().start(crate::scheduler::lower_thread_priority, bulky_share);
     started.map_err(|error| CommandError::usage(format!("cannot start the runtime: {error}")))?;
-    tokio::spawn(release_startup_memory());
+    bowline_runtime::spawn(release_startup_memory());
     let engine = node.line().store.engine().name();
     let address = node.address();
     let version = env!("CARGO_PKG_VERSION");
@@ -288,7 +288,7 @@ async fn release_startup_memory() {
     /// By this time, every task has finished its first iteration.
     const STARTUP_SETTLE_TIME: std::time::Duration = std::time::Duration::from_secs(1);
     tokio::time::sleep(STARTUP_SETTLE_TIME).await;
-    tokio::task::spawn_blocking(crate::allocator::release_free_memory);
+    bowline_runtime::spawn_blocking(crate::allocator::release_free_memory);
 }
 
 /// Resolves on SIGTERM or Ctrl-C.

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_cluster::{ClusterError, NodeClusterStatus, RegistryWriteCondition};
 use bowline_http::{ApiError, ClusterApiKeyRegistry};
+use bowline_runtime::async_trait;
 use bowline_store::{ApiKeyRecord, ChangeKind, DescendantKeyPolicy, Engine, RevokedApiKey, SqliteStore};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;

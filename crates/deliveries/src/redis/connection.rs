@@ -39,7 +39,7 @@ impl RedisConnections {
             .set_connection_timeout(Some(timeout))
             .set_response_timeout(Some(timeout));
         let commands = ConnectionManager::new_lazy_with_config(client.clone(), config)?;
-        let listener = tokio::spawn(listen(client.clone(), notifications.clone(), timeout));
+        let listener = bowline_runtime::spawn(listen(client.clone(), notifications.clone(), timeout));
         Ok(Self { commands, listener, client, notifications, timeout, opened_at: Instant::now() })
     }
 

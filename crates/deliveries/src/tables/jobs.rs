@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_outbound::owner::JobOwner;
+use bowline_runtime::async_trait;
 use bowline_store::tables::postgres::{to_commit_error, to_store_error};
 use bowline_store::{ChangeEpochs, Engine, LineStore, StoreError};
 use bowline_types::{TenantId, Timestamp};

@@ -24,8 +24,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_outbound::owner::JobOwner;
+use bowline_runtime::async_trait;
 use bowline_store::{ChangeEpochs, ChangeKind, Engine, StoreError, SubsystemMigrations, migrations};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;

@@ -204,7 +204,10 @@ mod external {
     #[tokio::test]
     async fn delivery_succeeds_when_server_stalls_on_quit() {
         let server = MailServer::start().await;
-        assert_eq!(with_deadline(send(server.settings(), "stall@x.example")).await.status, "success");
+        assert_eq!(
+            with_deadline(Box::pin(send(server.settings(), "stall@x.example"))).await.status,
+            "success"
+        );
     }
 
     #[tokio::test]

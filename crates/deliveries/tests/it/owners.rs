@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use bowline_deliveries::{JobOwner, JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind};
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_types::Timestamp;
 use serde_json::{Value, json};

@@ -2,10 +2,10 @@
 //!
 //! No private key is in a request or a response.
 
-use async_trait::async_trait;
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, JsonBody, Principal};
+use bowline_runtime::async_trait;
 use bowline_store::key_rotations::NodeKeyKind;
 use bowline_types::Code;
 use serde::{Deserialize, Serialize};

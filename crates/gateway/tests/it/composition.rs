@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::Router;
 use axum::routing::get;
 use bowline_gateway::{ApiSurface, SubsystemContributions};
 use bowline_http::Principal;
 use bowline_http::openapi::{OperationSummary, operations};
+use bowline_runtime::async_trait;
 use bowline_store::StoreError;
 use bowline_subsystem::{ExternalService, FactSource};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{ApiKeyRecord, DescendantKeyPolicy, RevokedApiKey};
 use bowline_ves::Hash;
 

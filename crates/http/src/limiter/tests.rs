@@ -7,8 +7,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
-use bowline_runtime::ManualClock;
+use bowline_runtime::{ManualClock, async_trait};
 use bowline_store::{ApiKeyAncestor, BudgetRecord, Permission};
 use bowline_types::Timestamp;
 use proptest::prelude::*;

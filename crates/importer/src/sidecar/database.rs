@@ -208,7 +208,7 @@ impl SqliteFile {
         work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, ImportError> {
         let connection = Arc::clone(&self.0);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = bowline_runtime::spawn_blocking(move || {
             work(&connection.lock().unwrap_or_else(PoisonError::into_inner))
         });
         task.await.map_err(source_error)?.map_err(source_error)

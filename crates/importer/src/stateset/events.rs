@@ -258,7 +258,7 @@ async fn verify(
         });
         named.collect::<VerifiedEventPage>()
     };
-    let verified = tokio::task::spawn_blocking(move || {
+    let verified = bowline_runtime::spawn_blocking(move || {
         rows.par_chunks(CHUNK_ROWS).flat_map_iter(verify_chunk).collect()
     });
     verified.await.map_err(|error| StoreError::Internal(error.to_string()))

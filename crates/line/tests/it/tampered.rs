@@ -15,7 +15,7 @@ mod sources;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{
     AppendReport, ChangeEpochs, CommitmentFilter, CommitmentInsertOutcome, CommitmentOrigin,
     CommitmentRecord, CommitmentStore, CursorLag, CursorRecord, CursorStore, Engine, EventStore, HeadsQuery,

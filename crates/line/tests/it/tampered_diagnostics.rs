@@ -1,6 +1,6 @@
 //! Forwards the fault-injecting store's diagnostics to the inner store unchanged.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{
     DeadLetterFacts, DiagnosisScope, Diagnostics, DiagnosticsReader, StoreError, StoreFacts,
 };

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{
     AgentKeyChange, AgentKeyFilter, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, ApiKeyFilter,
     ApiKeyRecord, DescendantKeyPolicy, KeyChangeOutcome, KeyRegistrationOutcome, KeyRotation,

@@ -208,7 +208,7 @@ impl<'s> StoreAuditor<'s> {
             }
             let erasures = erased::load_erasure_records(&mut *self.snapshot, stream, &page).await?;
             // Read the next page while the cores verify this one.
-            let verification = tokio::task::spawn_blocking(move || audit_page(page, &erasures, &keys));
+            let verification = bowline_runtime::spawn_blocking(move || audit_page(page, &erasures, &keys));
             let next = self.snapshot.events(stream, last + 1, PAGE_EVENTS, PAGE_BYTES).await;
             let results = verification.await.map_err(|e| StoreError::Internal(e.to_string()))?;
             for event in results {

@@ -8,10 +8,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bowline_gateway::{BackupOperation, BackupService, BackupStartError, BackupSummary};
 use bowline_line::checks::BackupFacts;
-use bowline_runtime::{Clock, Fact};
+use bowline_runtime::{Clock, Fact, async_trait};
 
 use super::keep::map_newest;
 use super::{

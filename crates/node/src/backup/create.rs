@@ -68,7 +68,7 @@ struct SqliteCopy {
     _scratch: tempfile::TempDir,
     path: PathBuf,
     progress_reports: tokio::sync::mpsc::UnboundedReceiver<(u64, u64)>,
-    task: tokio::task::JoinHandle<Result<(), StoreError>>,
+    task: bowline_runtime::BlockingTask<Result<(), StoreError>>,
 }
 
 /// Creates a backup and returns its manifest.
@@ -218,7 +218,7 @@ async fn open_store(
     let path = scratch.path().join("bowline.db");
     let copy = path.clone();
     let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
-    let task = tokio::task::spawn_blocking(move || {
+    let task = bowline_runtime::spawn_blocking(move || {
         copy_sqlite(&source, &copy, &mut |done, all| {
             // A closed channel only means that progress is not shown.
             let _ = report.send((done, all));

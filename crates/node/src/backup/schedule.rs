@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_gateway::BackupService as _;
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::{Backoff, ShutdownSignal, TaskError};
+use bowline_runtime::{Backoff, ShutdownSignal, TaskError, async_trait};
 use bowline_store::{Lease, StoreError};
 use metrics::gauge;
 use uuid::Uuid;

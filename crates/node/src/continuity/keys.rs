@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};

@@ -8,11 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_causation::{AutomationRegistry, RegistryGuard};
 use bowline_gateway::{ApiSurface, DrainFlag};
 use bowline_line::{AutoCommit, PayloadValidator};
-use bowline_runtime::{Clock, MetricsHandle, ShutdownSignal, TaskSupervisor};
+use bowline_runtime::{Clock, MetricsHandle, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_schemas::SchemaRegistry;
 use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{LineStore, StoreError};

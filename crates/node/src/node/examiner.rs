@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bowline_runtime::{Fact, NamedFinding};
+use bowline_runtime::{Fact, NamedFinding, async_trait};
 use bowline_store::{Diagnostics, PostgresInspector, SqliteInspector};
 use bowline_subsystem::{CheckContext, SelfDiagnostics};
 use bowline_types::Secret;

@@ -7,11 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_gateway::KeyRotator;
 use bowline_gateway::responses::{NodeKeyRotation, NodeKeyState};
 use bowline_http::ApiError;
-use bowline_runtime::ShutdownSignal;
+use bowline_runtime::{ShutdownSignal, async_trait};
 use bowline_store::Engine;
 use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};

@@ -17,7 +17,7 @@ impl Node {
     pub fn spawn(self) -> RunningNode {
         let shutdown = ShutdownSignal::new();
         let signal = shutdown.clone();
-        let task = tokio::spawn(Box::pin(self.run(async move { signal.begun().await })));
+        let task = bowline_runtime::spawn(Box::pin(self.run(async move { signal.begun().await })));
         RunningNode { shutdown, task }
     }
 }

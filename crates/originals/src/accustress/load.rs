@@ -88,7 +88,7 @@ pub(super) async fn run(
     let ChainHeaderResponse { height, .. } = node.rpc.call("getBlockHeader", json!({})).await?;
     let client = node.client()?;
     let api_key = node.api_key.clone();
-    let reader = tokio::spawn(read_receipts(client, api_key, Arc::clone(&tracker), height + 1));
+    let reader = bowline_runtime::spawn(read_receipts(client, api_key, Arc::clone(&tracker), height + 1));
     report_progress(&format!("sending {} transactions, one every {:?}", plan.total, plan.interval));
     let start = Instant::now();
     let mut workers = JoinSet::new();

@@ -286,7 +286,7 @@ async fn check_commitment(
         Err(error @ bowline_store::StoreError::Internal(_)) => return Ok(Err(error.to_string())),
         Err(error) => return Err(store_failure(error)),
     };
-    let computed = tokio::task::spawn_blocking(move || Tree::new(leaves).root()).await;
+    let computed = bowline_runtime::spawn_blocking(move || Tree::new(leaves).root()).await;
     let computed = computed.map_err(|error| CommandError::usage(error.to_string()))?;
     Ok(match computed == commitment.merkle_root {
         true => Ok(()),

@@ -104,7 +104,7 @@ impl OneShotAnchorer {
             ));
         }
         let shutdown = ShutdownSignal::new();
-        let working = tokio::spawn(self.service.run(shutdown.clone()));
+        let working = bowline_runtime::spawn(self.service.run(shutdown.clone()));
         let outcome = self.handle.anchor(batch_id, wait).await;
         shutdown.begin();
         // Wait for the service to release its lease, so that the next process need not wait for it to expire.

@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 
 /// A request to a simulated receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -50,7 +50,8 @@ pub(super) struct McpSessionCheckout {
 
 impl McpSessionPool {
     pub(super) fn slot(&self, tenant_id: TenantId, server: &McpServerSettings) -> McpSessionSlot {
-        self.idle_check.get_or_init(|| drop(tokio::spawn(close_idle(Arc::downgrade(&self.entries)))));
+        self.idle_check
+            .get_or_init(|| drop(bowline_runtime::spawn(close_idle(Arc::downgrade(&self.entries)))));
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let own = entries.entry(tenant_id).or_default();
         if own.len() >= SESSIONS_PER_TENANT_MAX
@@ -101,7 +102,7 @@ impl McpSessionSlot {
             Err(_) => {
                 let slot = self.clone();
                 let session = Arc::clone(session);
-                tokio::spawn(async move {
+                bowline_runtime::spawn(async move {
                     slot.0.lock().await.take_if(|current| Arc::ptr_eq(current, &session));
                 });
             }

@@ -76,7 +76,7 @@ impl McpStdioServer {
         program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = program.spawn()?;
         if let Some(stream) = child.stderr.take() {
-            tokio::spawn(errors.collect(stream));
+            bowline_runtime::spawn(errors.collect(stream));
         }
         let pipes = child.stdin.take().zip(child.stdout.take());
         let (input, output) = pipes.ok_or_else(|| io::Error::other("it has no pipes"))?;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_conformance::{TestDatabase, TestEngine, wait_until_true, within_deadline};
 use bowline_projection::{LeaderElection, LeaderTask};
-use bowline_runtime::{ShutdownSignal, SystemClock};
+use bowline_runtime::{ShutdownSignal, SystemClock, async_trait};
 use bowline_store::{Lease, LineStore, StoreError};
 use uuid::Uuid;
 

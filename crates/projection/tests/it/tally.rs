@@ -5,13 +5,12 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bowline_conformance::TestDatabase;
 use bowline_projection::{
     PoisonEventPolicy, Projection, ProjectionEffects, ProjectionError, ProjectionKind, Projector,
     ProjectorSettings, effects,
 };
-use bowline_runtime::{ShutdownSignal, SystemClock};
+use bowline_runtime::{ShutdownSignal, SystemClock, async_trait};
 use bowline_store::tables::postgres::to_store_error;
 use bowline_store::{
     DatabaseSchema, DeadLetterLimits, Engine, LineStore, Migration, StoreError, StoredEvent,

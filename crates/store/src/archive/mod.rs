@@ -16,7 +16,7 @@ mod upload;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::StreamId;
 use bowline_ves::Hash;
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{BatchId, StreamId};
 use bowline_ves::Commitment;
 

@@ -3,7 +3,7 @@
 //!
 //! A per-stream advisory lock serializes competing processes, and the unique index is the final safeguard.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{BatchId, StreamId};
 use bowline_ves::{Commitment, Hash};
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};

@@ -3,7 +3,7 @@
 //!
 //! The check and the insert run in one transaction on the writer thread.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{BatchId, StreamId};
 use bowline_ves::{Commitment, Hash};
 use rusqlite::{Connection, OptionalExtension, Params, Transaction, TransactionBehavior};

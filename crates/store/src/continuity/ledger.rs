@@ -206,5 +206,7 @@ fn write(
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StatementError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    Ok(tokio::task::spawn_blocking(work).await.map_err(|error| StoreError::Internal(error.to_string()))??)
+    Ok(bowline_runtime::spawn_blocking(work)
+        .await
+        .map_err(|error| StoreError::Internal(error.to_string()))??)
 }

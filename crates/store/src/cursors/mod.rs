@@ -10,7 +10,7 @@ mod tables;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::StreamId;
 
 use crate::StoreError;

@@ -1,6 +1,6 @@
 //! Reads and advances cursors outside a follower's transaction.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::StreamId;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 //!
 //! An unknown status is read as pending, so that an operator reviews the dead letter.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{LetterId, Timestamp};
 
 use super::insertion::insert_within_limits;

@@ -12,7 +12,7 @@ pub(crate) mod sqlite;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 
 use crate::StoreError;

@@ -16,7 +16,7 @@ pub(crate) mod sqlite;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 

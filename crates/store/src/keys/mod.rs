@@ -15,7 +15,7 @@ mod store;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use uuid::Uuid;

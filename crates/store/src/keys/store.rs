@@ -1,6 +1,6 @@
 //! The `KeyStore` implementation for both engines.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use uuid::Uuid;

@@ -10,7 +10,7 @@ pub(crate) mod sqlite;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::Timestamp;
 use uuid::Uuid;
 

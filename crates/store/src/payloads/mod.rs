@@ -10,7 +10,7 @@ pub(crate) mod sqlite;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{StreamId, Timestamp, public_tenant};
 use bowline_ves::Payload;
 

@@ -2,7 +2,7 @@
 //!
 //! The `payloads` module decides which payloads may be removed. This module runs the queries.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{StreamId, Timestamp};
 use rusqlite::types::ToSql;
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior};

@@ -63,7 +63,7 @@ impl CachedConnectionSlot {
         let since = Instant::now();
         let connection = pool.acquire().await?;
         let expiry = ConnectionExpiryGuard { slot: self.clone(), since };
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             tokio::time::sleep_until(since + CACHE_DURATION_MAX).await;
             drop(expiry);
         });

@@ -44,7 +44,7 @@ impl StreamGrowthNotifier {
         drop(untold);
         let growth = self.clone();
         let pool = pool.clone();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             while let Some(heads) = growth.take_pending() {
                 if let Err(error) = notify(&pool, &heads).await {
                     tracing::debug!(component = "store", %error, "Failed to notify other processes; they will poll");

@@ -28,8 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-use bowline_runtime::{BackgroundRuntime, OpaqueArc};
+use bowline_runtime::{BackgroundRuntime, OpaqueArc, async_trait};
 use bowline_types::StreamId;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgPool};
@@ -251,15 +250,15 @@ impl PostgresStore {
         let changes = ChangeEpochs::default();
         crate::changes::postgres::load(&pool, &changes).await.map_err(|e| to_store_error(&e))?;
         let features = Arc::<FeatureGate>::default();
-        let listener = tokio::spawn(listen::listen(
+        let listener = bowline_runtime::spawn(listen::listen(
             pool.clone(),
             tail.clone(),
             changes.clone(),
             guard.clone(),
             Arc::clone(&features),
         ));
-        let renewal = tokio::spawn(sessions.clone().renew_certificates(pool.clone()));
-        let watch = tokio::spawn(guard.clone().watch(sessions.clone()));
+        let renewal = bowline_runtime::spawn(sessions.clone().renew_certificates(pool.clone()));
+        let watch = bowline_runtime::spawn(guard.clone().watch(sessions.clone()));
         let sessions = Arc::new(sessions);
         let lease_holders = LeaseHolders::default();
         let schema_watch = SchemaChangeWatcher {
@@ -268,7 +267,7 @@ impl PostgresStore {
             guard: guard.clone(),
             lease_holders: Arc::clone(&lease_holders),
         };
-        let schema_watch = tokio::spawn(schema_watch.run());
+        let schema_watch = bowline_runtime::spawn(schema_watch.run());
         let companions = Arc::new(StoreBackgroundTasks {
             listener,
             availability_watch: watch,
@@ -404,7 +403,7 @@ impl PostgresStore {
         let before = self.rows_written.fetch_add(rows, Ordering::Relaxed);
         if ANALYZE_AT_ROWS.iter().any(|at| (before..before + rows).contains(at)) {
             let pool = self.pool.0.clone();
-            tokio::spawn(async move {
+            bowline_runtime::spawn(async move {
                 if let Err(error) = sqlx::query(ANALYZE).execute(&pool).await {
                     tracing::debug!(component = "store", %error, "Failed to analyze a table");
                 }

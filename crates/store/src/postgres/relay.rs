@@ -74,7 +74,7 @@ impl PostgresRelay {
         // The leading zero byte selects the abstract namespace. sqlx appends the usual name of PostgreSQL's socket.
         let folder = format!("\0bowline-{}", Uuid::new_v4());
         let listener = UnixListener::bind(format!("{folder}/.s.PGSQL.{}", route.port))?;
-        let acceptor = tokio::spawn(accept(listener, Arc::clone(&route)));
+        let acceptor = bowline_runtime::spawn(accept(listener, Arc::clone(&route)));
         Ok(Self { options: options.socket(folder), route, acceptor: Some(acceptor) })
     }
 
@@ -127,7 +127,7 @@ async fn accept(listener: UnixListener, route: Arc<UpstreamRoute>) {
         // An abstract socket has no permissions, and the server may trust connections that this process opens.
         let peer = client.peer_cred().ok().and_then(|peer| peer.pid());
         if peer.map(i32::cast_unsigned) == Some(std::process::id()) {
-            tokio::spawn(Arc::clone(&route).serve(client));
+            bowline_runtime::spawn(Arc::clone(&route).serve(client));
         }
     }
 }

@@ -10,7 +10,7 @@ mod tables;
 use std::fmt::Debug;
 use std::ops::Range;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, SourceName, StreamId, Timestamp};
 use uuid::Uuid;
 

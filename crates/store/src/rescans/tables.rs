@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, StreamId};
 use sqlx::AssertSqlSafe;
 

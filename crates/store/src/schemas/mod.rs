@@ -9,7 +9,7 @@ mod tables;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{SchemaId, TenantId, Timestamp};
 
 use crate::{

@@ -2,7 +2,7 @@
 //!
 //! A status that this binary does not know is a damaged record: reading it as inactive would turn validation off.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{SchemaId, TenantId, Timestamp};
 
 use crate::sql::{EngineBackedStore, SqlRow, Statement, by_engine, decode, single_row, sql};

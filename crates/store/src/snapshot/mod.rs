@@ -10,7 +10,7 @@ pub(crate) mod sqlite;
 
 use std::fmt::Debug;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::Hash;
 use sqlx::PgConnection;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::Hash;
 use futures_util::TryStreamExt;

@@ -9,7 +9,7 @@ mod read_only;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::Hash;
 use rusqlite::{Connection, OptionalExtension, Row};
@@ -48,7 +48,7 @@ impl SqliteSnapshot {
     /// The file does not exist, contains no store, or has a newer schema than this binary.
     pub async fn open(path: impl Into<PathBuf>, schema: &DatabaseSchema) -> Result<Self, StoreError> {
         let path = path.into();
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = bowline_runtime::spawn_blocking(move || {
             let connection = open_read_only(&path)?;
             let applied = applied_versions(&connection).map_err(|e| to_store_error(&e))?;
             Ok::<_, StoreError>((connection, applied))
@@ -82,7 +82,7 @@ impl SqliteSnapshot {
     {
         let connection = Arc::clone(&self.connection);
         let read = move || work(&connection.lock().unwrap_or_else(PoisonError::into_inner));
-        let joined = tokio::task::spawn_blocking(read).await;
+        let joined = bowline_runtime::spawn_blocking(read).await;
         joined.map_err(|e| StoreError::Internal(e.to_string()))?.map_err(StoreError::from)
     }
 }

@@ -14,7 +14,7 @@ pub(crate) mod times;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{SourceName, Timestamp};
 use bowline_ves::SequencerSigner;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 use sqlx::{PgConnection, PgPool, Row as _};

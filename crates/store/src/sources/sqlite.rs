@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::SequencerSigner;
 use rusqlite::{Connection, Row, Transaction, TransactionBehavior};

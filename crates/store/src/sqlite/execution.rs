@@ -32,16 +32,16 @@ impl SqliteExecutionMode {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let running = match self {
-            Self::Threads => tokio::task::spawn_blocking(work),
+        match self {
+            Self::Threads => bowline_runtime::spawn_blocking(work).await,
             Self::Tasks(latency) => {
                 let latency = latency.elapse();
-                tokio::spawn(async move {
+                let delayed = async move {
                     latency.await;
                     work()
-                })
+                };
+                bowline_runtime::spawn(delayed).await
             }
-        };
-        running.await
+        }
     }
 }

@@ -18,8 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bowline_runtime::{BackgroundRuntime, OpaqueArc};
+use bowline_runtime::{BackgroundRuntime, OpaqueArc, async_trait};
 use rusqlite::Connection;
 
 use self::execution::SqliteExecutionMode;

@@ -174,7 +174,9 @@ impl SqliteWriter {
                     .spawn(move || writing.serve_on_thread())
                     .map_err(|e| StoreError::Internal(format!("the writer's thread did not start: {e}")))?;
             }
-            SqliteExecutionMode::Tasks(latency) => drop(tokio::spawn(writing.serve_in_task(latency))),
+            SqliteExecutionMode::Tasks(latency) => {
+                drop(bowline_runtime::spawn(writing.serve_in_task(latency)))
+            }
         }
         Ok(Self {
             queue,

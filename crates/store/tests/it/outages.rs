@@ -52,7 +52,7 @@ fn unreachable_server_is_reported_as_unavailable() {
     run(TestEngine::Sqlite, |_| async {
         let url = format!("postgres://nobody@127.0.0.1:{}/none", free_port());
         let config = PostgresConfig::new(url.as_str());
-        let error = within_deadline(PostgresStore::open(config)).await.unwrap_err();
+        let error = within_deadline(Box::pin(PostgresStore::open(config))).await.unwrap_err();
         assert!(
             matches!(error, StoreError::Unavailable(_) | StoreError::BreakerOpen) && error.retryable(),
             "{error}"

@@ -22,7 +22,7 @@ pub(crate) mod watches;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{ChangeEpochs, ChangeKind, Engine, Lease, StoreError, SubsystemMigrations, migrations};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;

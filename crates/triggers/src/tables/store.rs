@@ -3,7 +3,7 @@
 //! A trigger with its conditions and actions is written and read natively: PostgreSQL moves the parts as arrays in one
 //! statement, SQLite row by row in one transaction.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::sql::StatementError;
 use bowline_store::tables::postgres::{to_commit_error, to_store_error};
 use bowline_store::{ChangeEpochs, Engine, Lease, StoreError, Tx, TxConnection};

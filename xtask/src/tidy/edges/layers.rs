@@ -9,6 +9,7 @@ pub(super) struct CrateLayerRule {
     pub(super) may_use: &'static [&'static str],
 }
 
+const ASYNC_TRAIT: &str = "bowline-async-trait";
 const CONFORMANCE: &str = "bowline-conformance";
 const DURABLE: &str = "bowline-durable";
 const FILES: &str = "bowline-files";
@@ -72,7 +73,8 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule { name: TLOG, layer: 0, may_use: &[TYPES, VES] },
     CrateLayerRule { name: VERIFY, layer: 0, may_use: &[TYPES, VES, RECORDS, TLOG, WORKFLOW, ROUTE_MACROS] },
     CrateLayerRule { name: "bowline-verify-wasm", layer: 0, may_use: &[VERIFY] },
-    CrateLayerRule { name: RUNTIME, layer: 0, may_use: &[TYPES] },
+    CrateLayerRule { name: RUNTIME, layer: 0, may_use: &[TYPES, ASYNC_TRAIT] },
+    CrateLayerRule { name: ASYNC_TRAIT, layer: 0, may_use: &[] },
     CrateLayerRule { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     CrateLayerRule { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
     CrateLayerRule { name: FILES, layer: 0, may_use: &[TYPES] },

@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use bowline_client::{Call, Client};
 use bowline_line::checks::{
     BackupFacts, ClockOffset, EventLogFacts, HealthCheckMetrics, HealthProbeFailure, HealthProbeResponse,
     NodeFacts,
 };
 use bowline_node::{BackupDestinationOptions, DataFolder};
-use bowline_runtime::{Clock, Fact, SystemClock};
+use bowline_runtime::{Clock, Fact, SystemClock, async_trait};
 use bowline_store::{DiagnosisScope, Diagnostics, PostgresInspector, SqliteInspector, StoreFacts};
 use bowline_subsystem::HealthResponseSource;
 use bowline_terminal::context::{CommandContext, until_interrupted};

@@ -26,7 +26,7 @@ pub(super) async fn system_tls_config() -> Result<Arc<ClientConfig>, AttemptFail
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         tls_config_from_roots(roots)
     };
-    let reading = tokio::task::spawn_blocking(move || Arc::clone(SYSTEM_TLS_CONFIG.get_or_init(read)));
+    let reading = bowline_runtime::spawn_blocking(move || Arc::clone(SYSTEM_TLS_CONFIG.get_or_init(read)));
     reading.await.map_err(|error| AttemptFailure::transient(FailureCode::Internal, error.to_string()))
 }
 

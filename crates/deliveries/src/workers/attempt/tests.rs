@@ -2,9 +2,8 @@
 //!
 //! These tests call the workers' internals; `tests/it/workers.rs` covers the public interface.
 
-use async_trait::async_trait;
 use bowline_outbound::owner::OwnerKind;
-use bowline_runtime::{Clock, ManualClock};
+use bowline_runtime::{Clock, ManualClock, async_trait};
 use bowline_store::{DatabaseSchema, LineStore, SqliteConfig, SqliteStore};
 use bowline_types::{StoreId, StreamId};
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! Forwards the fault-injecting store's audit log calls to SQLite unchanged.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{AuditEntry, AuditQuery, AuditStore, StoreError};
 
 use super::FaultInjectingStore;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{Lease, LeaseStore, StoreError};
 use bowline_types::Timestamp;
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! Forwards the fault-injecting store's payload calls to SQLite unchanged.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{PayloadFacts, PayloadRange, PayloadStore, PayloadTotals, PrunablePayloads, StoreError};
 use bowline_types::{StreamId, Timestamp};
 

@@ -2,7 +2,7 @@
 //!
 //! The event log uses neither, but the store trait requires them.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{
     BudgetRecord, BudgetStore, InsertSchemaOutcome, SchemaFilter, SchemaHead, SchemaRecord, SchemaStatus,
     SchemaStore, StoreError, TenantSchemaQuota,

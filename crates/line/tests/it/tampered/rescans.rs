@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{RescanStore, SourceRescan, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId};
 

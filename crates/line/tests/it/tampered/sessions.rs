@@ -1,6 +1,6 @@
 //! Forwards the fault-injecting store's browser session calls to SQLite unchanged.
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{BrowserSessionRecord, SessionLimits, SessionStore, StoreError};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_store::{
     SourceBlock, SourceCheckpoint, SourceCheckpointAdvance, SourceStore, StoreError, VerifiedBatch,
 };

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bowline_conformance::TestDatabase;
-use bowline_runtime::{CheckStatus, Clock as _, Fact, SystemClock};
+use bowline_runtime::{CheckStatus, Clock as _, Fact, SystemClock, async_trait};
 use bowline_store::Diagnostics;
 use bowline_subsystem::{CheckContext, HealthResponseSource};
 use serde_json::{Value, json};

@@ -7,8 +7,7 @@ mod actions;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bowline_runtime::Fact;
+use bowline_runtime::{Fact, async_trait};
 use bowline_types::{EngineKind, EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};

@@ -8,8 +8,7 @@ mod actions;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bowline_runtime::Fact;
+use bowline_runtime::{Fact, async_trait};
 use bowline_types::{EngineKind, EventId, StreamId, Timestamp};
 use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
 
@@ -69,7 +68,7 @@ impl SqliteInspector {
             connection.execute_batch("PRAGMA busy_timeout = 10000").map_err(|e| to_store_error(&e))?;
             work(&mut connection).map_err(StoreError::from)
         };
-        tokio::task::spawn_blocking(read).await.map_err(|e| StoreError::Internal(e.to_string()))?
+        bowline_runtime::spawn_blocking(read).await.map_err(|e| StoreError::Internal(e.to_string()))?
     }
 }
 

@@ -101,7 +101,7 @@ impl PostgresAppend {
         let decide = move || unwritten.sequence_in_advance(&batch, known, earlier, &signer, now);
         let decided = match self.batch.len() <= INLINE_SIGNING_EVENTS_MAX {
             true => catch_unwind(AssertUnwindSafe(decide)).map_err(|_| "a decision panicked".to_owned()),
-            false => tokio::task::spawn_blocking(decide).await.map_err(|error| error.to_string()),
+            false => bowline_runtime::spawn_blocking(decide).await.map_err(|error| error.to_string()),
         };
         match decided {
             Ok(Ok(decision)) => BatchWritePlan::Decided(decision),
@@ -220,7 +220,7 @@ impl PostgresAppend {
         let signer = Arc::clone(&self.signer);
         let now = self.now;
         let source = self.origin.clone();
-        tokio::task::spawn_blocking(move || sequence(&batch, known, &signer, now, &source))
+        bowline_runtime::spawn_blocking(move || sequence(&batch, known, &signer, now, &source))
             .await
             .map_err(|e| StoreError::Internal(e.to_string()))?
     }

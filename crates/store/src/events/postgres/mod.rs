@@ -9,7 +9,7 @@ pub(crate) mod read;
 use std::sync::Arc;
 use std::time::Instant;
 
-use async_trait::async_trait;
+use bowline_runtime::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 
