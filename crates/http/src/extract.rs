@@ -4,6 +4,7 @@
 //! text. Queries and bodies that deserialize into structs reject unknown fields.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::io::{self, Write};
 
 use axum::body::{Body, Bytes, HttpBody as _};
@@ -343,7 +344,7 @@ fn parse_checked<T: DeserializeOwned>(body: &[u8], extra_fields: &[&'static str]
         Some(names) => normalize_object(body, names, extra_fields)?,
         None => Cow::Borrowed(body),
     };
-    serde_json::from_slice(&object).map_err(|error| invalid_json_error::<T>(&object, &error))
+    deserialize_with_path(&object)
 }
 
 /// Returns the memory needed for a body's parsed values. Rejects whatever [`check_json`] rejects.
@@ -358,16 +359,23 @@ fn parsed_size_bytes(body: &[u8]) -> Result<usize, ApiError> {
     })
 }
 
-/// Builds the error for a body that is not a valid `T`, including the path of the offending field.
-pub fn invalid_json_error<'de, T: Deserialize<'de>>(body: &'de [u8], error: &serde_json::Error) -> ApiError {
-    // Tracking paths allocates a string per field, so it is done only on a second parse of a rejected body.
+/// Deserializes a body, without the checks of [`parse_json`].
+///
+/// Tracking the path allocates a string per field. Only the ingest route avoids that by parsing without it first, because
+/// that compiles a second deserializer for its types.
+///
+/// # Errors
+/// 400 with the path of the offending field, if the body is not a valid `T`.
+pub fn deserialize_with_path<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
     let mut json = serde_json::Deserializer::from_slice(body);
-    let placed = serde_path_to_error::deserialize::<_, T>(&mut json).err();
-    let problem = placed.map_or_else(|| error.to_string(), |placed| placed.to_string());
-    ApiError::new(
-        Code::InvalidRequestBody,
-        format!("the body: {}", bowline_types::describe_mismatch(&problem)),
-    )
+    let value = serde_path_to_error::deserialize(&mut json).map_err(|error| invalid_json_error(&error))?;
+    json.end().map_err(|error| invalid_json_error(&error))?;
+    Ok(value)
+}
+
+fn invalid_json_error(problem: &dyn Display) -> ApiError {
+    let problem = bowline_types::describe_mismatch(&problem.to_string());
+    ApiError::new(Code::InvalidRequestBody, format!("the body: {problem}"))
 }
 
 /// Returns stored JSON verbatim for a response, or as a JSON string if it is not valid JSON. It is not parsed
@@ -407,6 +415,14 @@ mod tests {
             let refused = EmptyJsonBody::parse(body.as_bytes()).unwrap_err();
             assert_eq!(refused.code(), Code::InvalidRequestBody, "{body}");
         }
+    }
+
+    #[test]
+    fn errors_name_the_path_and_trailing_text_is_rejected() {
+        let message =
+            |body: &str| parse_json::<Vec<Vec<u8>>>(body.as_bytes()).unwrap_err().message().to_owned();
+        assert!(message("[[1], [2, true]]").contains("[1][1]: "));
+        assert!(message("[[1]] []").contains("trailing characters"));
     }
 
     #[test]

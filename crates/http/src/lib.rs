@@ -66,7 +66,7 @@ pub use event_stream::{
     EventSource, EventStreamLimits, EventStreamService, StreamEnd, StreamingClient, event_frame,
 };
 pub use extract::{
-    EmptyJsonBody, JsonBody, PathParams, QueryStringParams, RawBody, StreamQuery, invalid_json_error,
+    EmptyJsonBody, JsonBody, PathParams, QueryStringParams, RawBody, StreamQuery, deserialize_with_path,
     json_or_text, parse_json, parse_json_ignoring_fields,
 };
 pub use frame::with_common_middleware;

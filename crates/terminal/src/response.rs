@@ -5,16 +5,18 @@
 //!
 //! Some responses embed request types that reject unknown members. Those members are ignored here, so that a later node
 //! can add them. Verifiers must therefore parse proofs directly, never through this module.
+//!
+//! Every type is read from text, even if its document is already parsed, so that one deserializer is compiled for it.
 
 mod unknown_members;
 
-use std::borrow::Cow;
 use std::ops::Deref;
 
 use bowline_client::{ApiError, answers};
 use bowline_types::LiteralValue;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// The members that the envelopes of all listeners share. `C` is the type of a list's cursor.
@@ -42,7 +44,7 @@ impl<T> Deref for VerbatimJson<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for VerbatimJson<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let LiteralValue(document) = LiteralValue::deserialize(deserializer)?;
-        let typed = deserialize_ignoring_unknown(&document).map_err(D::Error::custom)?;
+        let typed = deserialize_document(&document).map_err(D::Error::custom)?;
         Ok(Self { typed, document })
     }
 }
@@ -55,35 +57,40 @@ impl<T> Serialize for VerbatimJson<T> {
 
 /// Parses a whole response.
 pub fn parse<T: DeserializeOwned + 'static>(text: &str) -> Result<T, ApiError> {
-    answers::parse(text).or_else(|error| match answers::parse::<Value>(text) {
-        Ok(document) if unknown_members::first_unknown_member::<T>(&document).is_some() => read(&document),
-        _ => Err(error),
-    })
+    answers::parse(text)
+        .or_else(|error| answers::parse(&unknown_members::remove(text, check::<T>).ok_or(error)?))
 }
 
 /// Parses the `data` member of a response.
 pub fn data<T: DeserializeOwned + 'static>(text: &str) -> Result<T, ApiError> {
-    parse::<ApiResponseEnvelope<T, LiteralValue>>(text).map(|envelope| envelope.data)
+    parse(data_member(text)?.get())
 }
 
 /// Reads a response that is already parsed.
 pub fn read<T: DeserializeOwned>(document: &Value) -> Result<T, ApiError> {
-    deserialize_ignoring_unknown(document)
-        .map_err(|error| ApiError::Unexpected { problem: error.to_string() })
+    deserialize_document(document).map_err(|problem| ApiError::Unexpected { problem })
+}
+
+fn data_member(text: &str) -> Result<Box<RawValue>, ApiError> {
+    answers::parse::<ApiResponseEnvelope<Box<RawValue>, LiteralValue>>(text).map(|envelope| envelope.data)
 }
 
 /// Deserializes a document without the members that `T` rejects as unknown.
-fn deserialize_ignoring_unknown<T: DeserializeOwned>(document: &Value) -> serde_json::Result<T> {
-    let mut document = Cow::Borrowed(document);
-    loop {
-        match T::deserialize(&*document) {
-            Ok(typed) => return Ok(typed),
-            Err(error) => {
-                unknown_members::remove_first(document.to_mut(), unknown_members::first_unknown_member::<T>)
-                    .ok_or(error)?
-            }
-        }
-    }
+fn deserialize_document<T: DeserializeOwned>(document: &Value) -> Result<T, String> {
+    let text = document.to_string();
+    serde_json::from_str(&text)
+        .or_else(|error| serde_json::from_str(&unknown_members::remove(&text, check::<T>).ok_or(error)?))
+        .map_err(|error| without_position(&error))
+}
+
+fn check<T: DeserializeOwned>(text: &str) -> Option<serde_json::Error> {
+    serde_json::from_str::<T>(text).err()
+}
+
+/// Returns the error's message without its position, which refers to a text that the node did not send.
+fn without_position(error: &serde_json::Error) -> String {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    error.to_string().trim_end_matches(&position).to_owned()
 }
 
 /// Formats a value as the API serializes it, but with strings unquoted and null as an empty string.

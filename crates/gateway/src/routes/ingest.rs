@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bowline_http::{
     AccessControl, ApiError, LongWorkKind, PerEventRateLimitedPrincipal, Principal, RawBody,
-    invalid_json_error, schemas,
+    deserialize_with_path, schemas,
 };
 use bowline_line::{count_rejection, parse_submitted};
 use bowline_runtime::TraceContext;
@@ -273,8 +273,7 @@ fn parse(api: &GatewayState, body: &Bytes) -> Result<ParsedIngestBatch, ApiError
     if body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
         return Err(ApiError::new(Code::InvalidRequestBody, "the body: expected an object, found an array"));
     }
-    let request: IngestRequest<'_> = serde_json::from_slice(body)
-        .map_err(|error| invalid_json_error::<IngestRequest<'_>>(body, &error))?;
+    let request: IngestRequest<'_> = serde_json::from_slice(body).or_else(|_| deserialize_with_path(body))?;
     let events = request.events.count;
     let max = api.limits.batch_events_max;
     if events == 0 {

@@ -1,160 +1,95 @@
-//! Finds and removes the members of a response that a type rejects with `deny_unknown_fields`.
+//! Removes the members of a response that a type rejects with `deny_unknown_fields`.
 //!
-//! `serde_json`'s error keeps only a message, so the document is deserialized again with an error type that keeps the
-//! member's name. That pass only locates members: every value that a command uses comes from `serde_json`.
+//! Only the type's one deserializer is used, because each further one would be compiled for every response type. Its error
+//! names a member, but the same name may be valid elsewhere in the document. Each candidate is therefore renamed in turn: it
+//! is the rejected member if the same error then reports the new name.
 
-use std::fmt;
+use bowline_types::json_value;
+use serde::de::Error as _;
+use serde_json::{Map, Value};
 
-use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
-use serde::de::{self, DeserializeOwned, IntoDeserializer, Visitor};
-use serde::{Deserializer, forward_to_deserialize_any};
-use serde_json::Value;
-use serde_path_to_error::{Path, Segment};
+use super::without_position;
 
-/// A rejected member, and the members that its struct accepts.
-#[derive(Debug, PartialEq)]
-pub(super) struct UnknownMember {
-    name: String,
-    expected: &'static [&'static str],
-}
+/// Deserializes a text into some type, and returns the error.
+pub(super) type TypeCheck = fn(&str) -> Option<serde_json::Error>;
 
-/// The first error of deserializing a `T` and its path, if that error is an unknown member.
-pub(super) fn first_unknown_member<T: DeserializeOwned>(document: &Value) -> Option<(Path, UnknownMember)> {
-    let error = serde_path_to_error::deserialize::<_, T>(UnknownMemberProbe(document)).err()?;
-    Some((error.path().clone(), error.into_inner().0?))
-}
-
-/// Removes the member that `first` reports; `None` if there is none.
-///
-/// The error's path ends at a flattened struct, below which the same name may also be valid. Each candidate is therefore
-/// renamed in turn: it is the rejected member if the same error then reports the new name.
-pub(super) fn remove_first(
-    document: &mut Value,
-    first: fn(&Value) -> Option<(Path, UnknownMember)>,
-) -> Option<()> {
-    let (path, UnknownMember { name, expected }) = first(document)?;
-    let name = name.as_str();
-    let marked = UnknownMember { name: format!("{name}\0"), expected };
-    let step = |key: &str| format!("/{}", key.replace('~', "~0").replace('/', "~1"));
-    let scope = path.iter().map_while(|segment| match segment {
-        Segment::Seq { index } => Some(format!("/{index}")),
-        Segment::Map { key } if key != name => Some(step(key)),
-        _ => None,
-    });
-    let mut pointers = vec![scope.collect::<String>()];
-    while let Some(pointer) = pointers.pop() {
-        match document.pointer_mut(&pointer)? {
-            Value::Array(items) => {
-                pointers.extend((0..items.len()).rev().map(|index| format!("{pointer}/{index}")))
+/// Returns the text without the members that `check` rejects as unknown, or `None` if it has none.
+pub(super) fn remove(text: &str, check: TypeCheck) -> Option<String> {
+    let mut document = json_value(text).ok()?;
+    let mut members = Vec::new();
+    list_members(&document, "", &mut members);
+    let mut problem = describe_problem(&document, check);
+    let mut removed_count = 0;
+    // Errors come in the order of the document, except below flattened structs, so one pass usually finds them all.
+    loop {
+        let removed_before = removed_count;
+        for member in &members {
+            let Some(current) = &problem else { break };
+            if remove_if_rejected(&mut document, member, current, check).is_some() {
+                removed_count += 1;
+                problem = describe_problem(&document, check);
             }
-            Value::Object(members) => {
-                pointers.extend(members.keys().rev().map(|key| format!("{pointer}{}", step(key))));
-                if !members.contains_key(name) {
-                    continue;
-                }
-                rename(members, name, &marked.name);
-                let is_rejected = first(document).is_some_and(|(_, member)| member == marked);
-                let members = document.pointer_mut(&pointer)?.as_object_mut()?;
-                if is_rejected {
-                    return members.remove(&marked.name).map(drop);
-                }
-                rename(members, &marked.name, name);
-            }
-            _ => {}
+        }
+        if removed_count == removed_before {
+            return (removed_count > 0).then(|| document.to_string());
         }
     }
+}
+
+struct MemberLocation {
+    /// The JSON Pointer of the member's object.
+    object: String,
+    name: String,
+}
+
+fn list_members(value: &Value, pointer: &str, found: &mut Vec<MemberLocation>) {
+    match value {
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                list_members(item, &format!("{pointer}/{index}"), found);
+            }
+        }
+        Value::Object(members) => {
+            for (name, member) in members {
+                found.push(MemberLocation { object: pointer.to_owned(), name: name.clone() });
+                let step = name.replace('~', "~0").replace('/', "~1");
+                list_members(member, &format!("{pointer}/{step}"), found);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn remove_if_rejected(
+    document: &mut Value,
+    MemberLocation { object, name }: &MemberLocation,
+    problem: &str,
+    check: TypeCheck,
+) -> Option<Value> {
+    let expected_names = problem.strip_prefix(&unknown_member_prefix(name))?;
+    let marked = format!("{name}\0");
+    rename(document.pointer_mut(object)?.as_object_mut()?, name, &marked);
+    let is_rejected =
+        describe_problem(document, check) == Some(unknown_member_prefix(&marked) + expected_names);
+    let members = document.pointer_mut(object)?.as_object_mut()?;
+    if is_rejected {
+        return members.shift_remove(&marked);
+    }
+    rename(members, &marked, name);
     None
 }
 
-/// Renames a member in place. Its position must be kept, because only the first unknown member is
-/// reported.
-fn rename(members: &mut serde_json::Map<String, Value>, from: &str, to: &str) {
+fn describe_problem(document: &Value, check: TypeCheck) -> Option<String> {
+    check(&document.to_string()).as_ref().map(without_position)
+}
+
+/// Returns serde's own words for an unknown member, up to the quote that closes its name.
+fn unknown_member_prefix(name: &str) -> String {
+    serde_json::Error::unknown_field(name, &[]).to_string().trim_end_matches(|last| last != '`').to_owned()
+}
+
+/// Renames a member in place. Its position must be kept, because only the first unknown member is reported.
+fn rename(members: &mut Map<String, Value>, from: &str, to: &str) {
     let renamed = |(key, value): (String, Value)| (if key == from { to.to_owned() } else { key }, value);
     *members = std::mem::take(members).into_iter().map(renamed).collect();
-}
-
-/// A deserializer whose errors identify an unknown member. It does not support maps with integer keys.
-struct UnknownMemberProbe<'a>(&'a Value);
-
-/// The unknown member that caused the error, or `None` for any other kind of error.
-#[derive(Debug)]
-struct UnknownMemberProbeError(Option<UnknownMember>);
-
-impl fmt::Display for UnknownMemberProbeError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("the document does not match the type")
-    }
-}
-
-impl std::error::Error for UnknownMemberProbeError {}
-
-impl de::Error for UnknownMemberProbeError {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self(None)
-    }
-
-    fn unknown_field(name: &str, expected: &'static [&'static str]) -> Self {
-        Self(Some(UnknownMember { name: name.to_owned(), expected }))
-    }
-}
-
-impl<'de> IntoDeserializer<'de, UnknownMemberProbeError> for UnknownMemberProbe<'de> {
-    type Deserializer = Self;
-
-    fn into_deserializer(self) -> Self {
-        self
-    }
-}
-
-impl<'de> Deserializer<'de> for UnknownMemberProbe<'de> {
-    type Error = UnknownMemberProbeError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, UnknownMemberProbeError> {
-        match self.0 {
-            Value::Array(items) => {
-                SeqDeserializer::new(items.iter().map(UnknownMemberProbe)).deserialize_any(visitor)
-            }
-            Value::Object(members) => MapDeserializer::new(entries(members)).deserialize_any(visitor),
-            scalar => scalar.deserialize_any(visitor).map_err(de::Error::custom),
-        }
-    }
-
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, UnknownMemberProbeError> {
-        if self.0.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, UnknownMemberProbeError> {
-        // Only `serde_json` can produce a `RawValue`, which has a reserved name.
-        match name.starts_with('$') {
-            true => self.0.deserialize_newtype_struct(name, visitor).map_err(de::Error::custom),
-            false => visitor.visit_newtype_struct(self),
-        }
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, UnknownMemberProbeError> {
-        match self.0 {
-            Value::Object(members) => {
-                visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(entries(members))))
-            }
-            other => other.deserialize_enum(name, variants, visitor).map_err(de::Error::custom),
-        }
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
-        unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
-    }
-}
-
-fn entries(members: &serde_json::Map<String, Value>) -> impl Iterator<Item = (&str, UnknownMemberProbe<'_>)> {
-    members.iter().map(|(name, value)| (name.as_str(), UnknownMemberProbe(value)))
 }
