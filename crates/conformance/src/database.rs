@@ -5,6 +5,7 @@
 //! are never skipped. Without a PostgreSQL server, the test fails with instructions for starting one.
 
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use crate::waiting::DEADLINE;
 
 /// Timeout for a whole test in seconds, allowing for a busy machine.
 const TEST_SECS_MAX: u64 = 300;
+
+type BoxedTest<'t> = Box<dyn FnOnce(Arc<TestDatabase>) -> Pin<Box<dyn Future<Output = ()> + Send>> + 't>;
 
 /// The engine that a test runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +61,11 @@ where
     F: FnOnce(Arc<TestDatabase>) -> T,
     T: Future<Output = ()> + Send + 'static,
 {
+    run_boxed(engine, schema, Box::new(|database| Box::pin(test(database))));
+}
+
+/// This is not generic, so that the runtime's code is compiled once and not for every test.
+fn run_boxed(engine: TestEngine, schema: DatabaseSchema, test: BoxedTest<'_>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let database = Arc::new(TestDatabase::new(engine, schema).await);

@@ -1,5 +1,5 @@
 //! Waits for a state that a test expects, with one polling loop and one deadline. The pause between polls
-//! grows with the time waited, because each poll costs time that other tests need. All times are on Tokio's
+//! grows with the time waited and with the cost of a poll, because other tests need the processors. All times are on Tokio's
 //! clock, so they follow `tokio::time::pause`.
 //!
 //! [`wait_until_true`] and [`wait_until_described`] take a closure that returns a future. Use them in a test that must be `Send`,
@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The longest pause after a slow poll, such as one that starts a process.
+const SLOW_POLL_PAUSE_MAX: Duration = Duration::from_millis(300);
 /// The description in the failure message if the caller gives none.
 const DEFAULT_DESCRIPTION: &str = "the awaited state";
 
@@ -63,11 +65,14 @@ where
     // The box keeps the caller's future small.
     let polling = Box::pin(async move {
         loop {
+            let polled = Instant::now();
             closure = match step(closure).await {
                 Break(found) => return found,
                 Continue(returned) => returned,
             };
-            sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let for_waiting = (began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+            let for_cost = (polled.elapsed() * 4).min(began.elapsed() / 2).min(SLOW_POLL_PAUSE_MAX);
+            sleep(for_waiting.max(for_cost)).await;
         }
     });
     timeout(DEADLINE, polling).await.unwrap_or_else(|_| time_out(what))

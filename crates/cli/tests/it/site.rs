@@ -17,6 +17,7 @@ use std::time::Duration;
 use bowline_conformance::PostgresTestDatabase;
 pub(crate) use bowline_conformance::{TestEngine, from_xtask, wait_until_mut as until, within_deadline};
 use futures_util::FutureExt as _;
+use futures_util::future::LocalBoxFuture;
 use tempfile::TempDir;
 
 use crate::node::{FinishedCommand, NodeLaunchSpec, bowline};
@@ -27,6 +28,8 @@ const TEST_SECS_MAX: u64 = 600;
 const SOAK_SECS_MAX: u64 = 4 * 3_600;
 /// The timeout for a lock on a SQLite file on a busy machine, in seconds.
 const LOCK_SECS_MAX: u64 = 60;
+
+type BoxedTest<'t> = Box<dyn FnOnce(Arc<TestEnvironment>) -> LocalBoxFuture<'static, ()> + 't>;
 
 /// The folder and the database of one test.
 #[derive(Debug)]
@@ -39,8 +42,13 @@ pub(crate) struct TestEnvironment {
 pub(crate) fn run<F, T>(engine: TestEngine, test: F)
 where
     F: FnOnce(Arc<TestEnvironment>) -> T,
-    T: Future<Output = ()>,
+    T: Future<Output = ()> + 'static,
 {
+    run_boxed(engine, Box::new(|site| Box::pin(test(site))));
+}
+
+/// This is not generic, so that the runtime's code is compiled once and not for every test.
+fn run_boxed(engine: TestEngine, test: BoxedTest<'_>) {
     // Only the first installation of a TLS crypto provider in a process succeeds, and that provider remains
     // in use.
     drop(rustls::crypto::ring::default_provider().install_default());

@@ -187,10 +187,16 @@ impl CounterpartyMonitor {
     ) {
         let batch_id = deployment.commit().await;
         until(async || {
-            self.accept_alarms(expected_alarms).await;
+            // Reading the alarms starts a process, so they are polled only if one can block the cosignature.
+            if !expected_alarms.is_empty() {
+                self.accept_alarms(expected_alarms).await;
+            }
             deployment.covers("witnessed_size", &batch_id).await
         })
         .await;
+        if expected_alarms.is_empty() {
+            self.accept_alarms(&[]).await;
+        }
     }
 
     /// Recovers the node's log from the monitor's entries.

@@ -16,12 +16,18 @@ use bowline_types::{AgentId, BatchId, CommandId, EventId, StoreId, StreamId, Ten
 use bowline_ves::{
     Commitment, Draft, Hash, SecretKey, SequencerSigner, Tree, VerifiedEvent, sign_envelope, verify,
 };
+use futures_util::future::LocalBoxFuture;
 use uuid::Uuid;
 
 /// The time limit of a whole test, in seconds.
 const TEST_SECS_MAX: u64 = 300;
 
 pub(crate) fn run(test: impl Future<Output = ()>) {
+    run_boxed(Box::pin(test));
+}
+
+/// This is not generic, so that the runtime's code is compiled once and not for every test.
+fn run_boxed(test: LocalBoxFuture<'_, ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let in_time =
         runtime.block_on(async { tokio::time::timeout(Duration::from_secs(TEST_SECS_MAX), test).await });
