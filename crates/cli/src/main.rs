@@ -8,15 +8,15 @@ mod completions;
 mod documented;
 mod groups;
 mod man;
+mod omitted;
 #[cfg(test)]
 #[cfg(all(feature = "demo", feature = "consumers"))]
 mod released;
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use bowline_commands::{Command as StandardCommand, allocator, operate};
+use bowline_commands::{Command as StandardCommand, allocator};
 use bowline_originals::admin;
 #[cfg(feature = "agents")]
 use bowline_originals::caxton;
@@ -41,13 +41,12 @@ struct Cli {
     command: Command,
 }
 
-/// All commands.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 #[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum Command {
     #[command(flatten)]
     Standard(StandardCommand),
-    #[cfg(feature = "demo")]
     /// Run a demo that signs, orders, commits, proves and verifies real events
     Demo(bowline_demo::Options),
     /// Run `stateset-sequencer-admin` commands directly on the database; also callable by that name
@@ -81,7 +80,10 @@ fn main() -> ExitCode {
         _ if std::env::args_os().nth(1).is_some_and(|first| sidecar::is_sidecar_flag(&first)) => {
             sidecar::run()
         }
-        _ => run(parse_serve(std::env::args_os()).unwrap_or_else(parse)),
+        name => match name.and_then(omitted::program_error) {
+            Some(error) => Err(error),
+            None => parse().and_then(run),
+        },
     };
     outcome.unwrap_or_else(|failure| failure.report()).into()
 }
@@ -90,12 +92,11 @@ fn run(cli: Cli) -> CommandResult {
     let context = CommandContext::new(cli.global);
     #[cfg(feature = "casper")]
     let context = match cli.command {
-        Command::Standard(StandardCommand::Operate(operate::Command::Serve(_))) => context,
+        Command::Standard(StandardCommand::Operate(bowline_commands::operate::Command::Serve(_))) => context,
         _ => sidecar::find_store(context)?,
     };
     match cli.command {
         Command::Standard(command) => bowline_commands::run(&context, command),
-        #[cfg(feature = "demo")]
         Command::Demo(options) => bowline_terminal::context::block_on(bowline_demo::run(&context, options)),
         Command::Admin(options) => admin::run(&context, options),
         Command::Completions(options) => completions::run(&context, options),
@@ -103,53 +104,40 @@ fn run(cli: Cli) -> CommandResult {
     }
 }
 
-/// Builds the full command tree, in the order in which the help lists it.
+/// Returns the command tree, in the order in which the help lists it. Most of it exists only after `build`.
 fn command_tree() -> clap::Command {
     groups::arrange(Cli::command())
 }
 
-/// Parses a valid command line that starts with `serve`, without building the full command tree, which would
-/// take an eighth of a node's startup time. Returns `None` for anything else.
-fn parse_serve(words: impl Iterator<Item = OsString>) -> Option<Cli> {
-    #[derive(Parser)]
-    struct ServeOnlyCli {
-        #[command(flatten)]
-        global: GlobalArgs,
-        #[command(flatten)]
-        options: operate::serve::Options,
+/// Parses the command line. clap prints the help, and its own errors unless they are wanted as JSON, and exits.
+fn parse() -> Result<Cli, CommandError> {
+    let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let mut tree = command_tree();
+    if words.iter().any(|word| word == "--help-all") {
+        tree = groups::with_full_help(tree);
     }
-    let mut words = words.skip(1).peekable();
-    words.peek().filter(|word| *word == "serve")?;
-    let ServeOnlyCli { global, options } = ServeOnlyCli::try_parse_from(words).ok()?;
-    Some(Cli {
-        global,
-        command: Command::Standard(StandardCommand::Operate(operate::Command::Serve(options))),
-    })
-}
-
-fn parse() -> Cli {
-    let mut command = command_tree();
-    if std::env::args_os().any(|word| word == "--help-all") {
-        command = groups::with_full_help(command);
-    }
-    let parsed = command.try_get_matches().and_then(|mut matches| {
+    let parsed = tree.try_get_matches_from_mut(std::env::args_os()).and_then(|mut matches| {
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command_tree()))
     });
-    parsed.unwrap_or_else(|error| {
-        if error.use_stderr() && wants_json() {
+    parsed.map_err(|error| {
+        let is_json = error.use_stderr() && wants_json(&words);
+        if is_json {
             output::set_format(CliOutputFormat::Json);
-            let text = error.to_string();
-            let cause = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            let exit = CommandError::usage(cause).with_hint("see `bowline help COMMAND`").report();
-            std::process::exit(exit as i32);
         }
-        error.exit()
+        if let Some(omitted) = omitted::command_error(&tree, &words, &error) {
+            return omitted;
+        }
+        if !is_json {
+            error.exit();
+        }
+        let text = error.to_string();
+        let cause = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+        CommandError::usage(cause).with_hint("see `bowline help COMMAND`")
     })
 }
 
 /// Whether a command line that can't be parsed asks for JSON.
-fn wants_json() -> bool {
-    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+fn wants_json(words: &[String]) -> bool {
     let is_pair = |pair: &[String]| matches!(pair, [name, value] if name == "--output" && value == "json");
     words.windows(2).any(is_pair) || words.iter().any(|word| word == "--output=json")
 }
@@ -177,6 +165,20 @@ mod tests {
         );
     }
 
+    /// A doc comment on the type of a deferred command's options would replace the command's description.
+    #[test]
+    fn building_a_deferred_command_keeps_its_description() {
+        fn compare(declared: &clap::Command, built: &clap::Command) {
+            assert_eq!(declared.get_about(), built.get_about(), "{}", declared.get_name());
+            for command in declared.get_subcommands() {
+                compare(command, built.find_subcommand(command.get_name()).unwrap());
+            }
+        }
+        let mut built = command_tree();
+        built.build();
+        compare(&command_tree(), &built);
+    }
+
     /// Each operation has one canonical verb. Synonyms may only be aliases.
     #[test]
     fn subcommands_use_canonical_verbs() {
@@ -196,9 +198,10 @@ mod tests {
             ("view", "show"),
         ];
         // Commands inherited from another program keep their names.
-        for folder in command_tree()
-            .get_subcommands()
-            .filter(|folder| !["admin", "cluster"].contains(&folder.get_name()))
+        let mut tree = command_tree();
+        tree.build();
+        for folder in
+            tree.get_subcommands().filter(|folder| !["admin", "cluster"].contains(&folder.get_name()))
         {
             for command in folder.get_subcommands().map(clap::Command::get_name) {
                 let verb = SYNONYMS.iter().find(|(other, _)| *other == command).map(|(_, verb)| *verb);
@@ -220,24 +223,6 @@ mod tests {
         for line in ["bowline --output json head", "bowline head --output json"] {
             let cli = Cli::try_parse_from(line.split(' ')).unwrap();
             assert!(CommandContext::new(cli.global).is_json(), "{line}");
-        }
-    }
-
-    #[test]
-    fn serve_fast_path_matches_the_full_parser() {
-        let short = |line: &str| parse_serve(line.split(' ').map(OsString::from));
-        for line in
-            ["bowline serve", "bowline serve --data d --role worker --port 0 --role gateway --output json"]
-        {
-            assert_eq!(
-                format!("{:?}", short(line).unwrap()),
-                format!("{:?}", Cli::try_parse_from(line.split(' ')).unwrap())
-            );
-        }
-        for line in
-            ["bowline", "bowline head", "bowline serve --help", "bowline serve -V", "bowline serve --port x"]
-        {
-            assert!(short(line).is_none(), "{line}");
         }
     }
 

@@ -30,6 +30,7 @@ pub(super) struct DemoEvidence {
     pub(super) proved_sequence: u64,
     pub(super) export: String,
     /// The verifier's report on the export.
+    #[cfg_attr(not(feature = "subsystems"), expect(dead_code, reason = "only `--anchor` reads it"))]
     pub(super) verified: ExportReport,
     pub(super) tampered_sequence: u64,
     /// The verification error for the tampered copy.

@@ -1,61 +1,25 @@
-//! `bowline demo`: demonstrates the core workflow on real input, in one command.
+//! `bowline demo`: demonstrates a part of the product on real input, in one command.
 //!
-//! It starts its own node on an embedded store, signs real events and sends them through the public HTTP API.
-//! It then commits them, proves one, exports all, verifies the export offline and shows that a tampered copy
-//! is detected. With `--anchor` it also puts the commitments on an EVM chain and compares the export with
-//! them.
-//!
-//! Other flags select different demos:
-//! - `--triggers`: a chain's logs trigger a webhook.
-//! - `--casper`: a Casper network's events are ingested and served again.
-//! - `--approvals`: people approve a purchase.
-//! - `--chain`: a contract chain runs on three nodes.
-//! - `--agents`: agents bid for work.
+//! Without a flag it shows the event log, and with `--witness` a witness that catches a rewritten history. Every build has
+//! those two. The other demos need optional subsystems, and the feature `subsystems` of this crate.
 //!
 //! The demos write to the event log only through interfaces that any client can use.
 
-mod agents;
-mod anchored;
-mod approvals;
-mod casper;
-mod casper_node;
-mod chain;
-mod cluster;
-mod dev_node;
+mod event_log;
 mod evidence;
 mod feed;
-mod network;
-mod node_process;
-mod outage;
 mod own_node;
-mod ports;
-mod receiver;
-mod reputation;
 mod sources;
-mod story;
-mod triggers;
-mod triggers_report;
+#[cfg(feature = "subsystems")]
+mod subsystems;
 mod witness;
 
 use std::path::PathBuf;
 
-use anchored::{DemoAnchorResult, DevChain};
-use bowline_client::Client;
-use bowline_commands::operate::serve::stop_signal;
-use bowline_line::AutoCommit;
-use bowline_node::Config;
 use bowline_runtime::{Clock, SystemClock};
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
-use bowline_terminal::output;
-use bowline_types::{StoreId, StreamId, TenantId};
 use clap::Args;
-use dev_node::EvmDevNode;
-use evidence::DemoEvidence;
-use feed::FeedSummary;
-use own_node::InProcessDemoNode;
-use serde_json::json;
-use sources::DemoEventSource;
 
 /// The port that `--serve` listens on if none is given.
 const SERVE_PORT: u16 = 8080;
@@ -64,8 +28,9 @@ const SERVE_PORT: u16 = 8080;
 const BUILD_NOTE: &str =
     if cfg!(debug_assertions) { " (debug build; `cargo build --release` is much faster)" } else { "" };
 
-/// The demo's source of events.
+// The demo's source of events.
 #[derive(Debug, Args)]
+#[allow(missing_docs, reason = "clap would turn a doc comment into help text")]
 pub struct Options {
     /// Feed this file of JSON lines (`-` for standard input) instead of the recording and the commits
     #[arg(long, value_name = "FILE")]
@@ -117,6 +82,19 @@ pub struct Options {
     anvil: Option<PathBuf>,
 }
 
+/// A demo that needs optional subsystems.
+#[derive(Debug, Clone, Copy)]
+enum SubsystemDemo {
+    Agents,
+    Anchor,
+    Approvals,
+    Casper,
+    Chain,
+    Cluster,
+    Story,
+    Triggers,
+}
+
 impl Options {
     /// Rejects EVM options in a demo that uses no EVM chain.
     fn check(&self) -> Result<(), CommandError> {
@@ -129,8 +107,19 @@ impl Options {
         }
     }
 
-    async fn dev_node(&self) -> Result<EvmDevNode, CommandError> {
-        EvmDevNode::start(self.rpc_url.as_deref(), self.anvil.as_deref()).await
+    /// Returns the selected demo if it needs optional subsystems. The parser allows one flag at most.
+    fn subsystem_demo(&self) -> Option<SubsystemDemo> {
+        let flags = [
+            (self.agents, SubsystemDemo::Agents),
+            (self.anchor, SubsystemDemo::Anchor),
+            (self.approvals, SubsystemDemo::Approvals),
+            (self.casper, SubsystemDemo::Casper),
+            (self.chain, SubsystemDemo::Chain),
+            (self.cluster, SubsystemDemo::Cluster),
+            (self.story, SubsystemDemo::Story),
+            (self.triggers, SubsystemDemo::Triggers),
+        ];
+        flags.into_iter().find_map(|(is_selected, demo)| is_selected.then_some(demo))
     }
 }
 
@@ -138,52 +127,14 @@ impl Options {
 pub async fn run(context: &CommandContext, options: Options) -> CommandResult {
     context.reject_curl()?;
     options.check()?;
-    if options.story {
-        return Box::pin(story::run(context, &options)).await;
+    match options.subsystem_demo() {
+        #[cfg(feature = "subsystems")]
+        Some(demo) => subsystems::run(context, &options, demo).await,
+        #[cfg(not(feature = "subsystems"))]
+        Some(demo) => Err(CommandError::omitted_feature(&format!("demo --{demo:?}").to_lowercase(), "demo")),
+        None if options.witness => Box::pin(witness::run(context, &options)).await,
+        None => Box::pin(event_log::run(context, &options)).await,
     }
-    if options.witness {
-        return Box::pin(witness::run(context, &options)).await;
-    }
-    if options.triggers {
-        return Box::pin(triggers::run(context, &options)).await;
-    }
-    if options.casper {
-        return Box::pin(casper::run(context, &options)).await;
-    }
-    if options.approvals {
-        return Box::pin(approvals::run(context, &options)).await;
-    }
-    if options.chain {
-        return Box::pin(chain::run(context, &options)).await;
-    }
-    if options.cluster {
-        return Box::pin(cluster::run(context, &options)).await;
-    }
-    if options.agents {
-        return Box::pin(agents::run(context, &options)).await;
-    }
-    let mut stop = Box::pin(stop_signal()?);
-    let chain = match options.anchor {
-        true => {
-            let started = async { DevChain::start(options.dev_node().await?).await };
-            Some(run_unless_interrupted(&mut stop, started).await?)
-        }
-        false => None,
-    };
-    let data = data_folder(context, chain.as_ref().map(|_| "demo-anchor"));
-    let mut config = Config { data: data.clone(), ..Config::default() };
-    config.api.port = options.port.unwrap_or(if options.serve { SERVE_PORT } else { 0 });
-    // The demo's client requests the commitment itself, right after the last event.
-    config.line.commitments.auto = AutoCommit::Unclaimed;
-    config.line.commitments.age_secs = 3_600;
-    config.line.commitments.events = u64::MAX;
-    if let Some(chain) = &chain {
-        config.anchor = chain.settings();
-    }
-    let node = InProcessDemoNode::start(config).await?;
-    let result = run_demo(context, &options, &data, node.client()?, chain.as_ref());
-    let result = run_unless_interrupted(&mut stop, result).await;
-    node.finish(result, options.serve, stop).await
 }
 
 /// Runs `work` until it is done or the demo is interrupted.
@@ -204,112 +155,6 @@ fn data_folder(context: &CommandContext, with_chain: Option<&str>) -> PathBuf {
         Some(name) => context.data_folder().join(format!("{name}-{}", SystemClock.now().micros() / 1_000)),
         None => context.data_folder().join("demo"),
     }
-}
-
-async fn run_demo(
-    context: &CommandContext,
-    options: &Options,
-    data: &std::path::Path,
-    client: Client,
-    chain: Option<&DevChain>,
-) -> Result<(), CommandError> {
-    let stream = StreamId::new(TenantId::random(), StoreId::random());
-    let sources = match &options.input {
-        Some(path) => vec![sources::read_json_lines(path)?],
-        None => real_sources()?,
-    };
-    let fed = feed::run(context, &client, stream, sources, options.repeat).await?;
-    let evidence = evidence::gather(context, &client, stream, data, fed.accepted).await?;
-    let anchored = match chain {
-        Some(chain) => Some((chain, chain.prove(&client, stream, &evidence.verified).await?)),
-        None => None,
-    };
-    report(context, options, stream, data, &fed, &evidence, anchored.as_ref())
-}
-
-/// Returns the recording embedded in the binary and, if the working directory is a git repository, its
-/// commits.
-fn real_sources() -> Result<Vec<DemoEventSource>, CommandError> {
-    let mut sources = vec![sources::casper()?];
-    match sources::commits() {
-        Ok(commits) => sources.push(commits),
-        Err(reason) => output::print_message(&format!("Skipping git commits: {reason}.")),
-    }
-    Ok(sources)
-}
-
-fn report(
-    context: &CommandContext,
-    options: &Options,
-    stream: StreamId,
-    data: &std::path::Path,
-    fed: &FeedSummary,
-    evidence: &DemoEvidence,
-    anchored: Option<&(&DevChain, DemoAnchorResult)>,
-) -> Result<(), CommandError> {
-    if context.is_json() {
-        return output::line(
-            &json!({
-                "tenant_id": stream.tenant_id,
-                "store_id": stream.store_id,
-                "events": fed.accepted,
-                "rejected": fed.rejected,
-                "events_per_sec": fed.events_per_sec(),
-                "debug_build": cfg!(debug_assertions),
-                "head_sequence": evidence.head,
-                "merkle_root": evidence.merkle_root,
-                "state_root": evidence.state_root,
-                "proved_sequence": evidence.proved_sequence,
-                "proof_valid": true,
-                "export": evidence.export,
-                "tampered_event": evidence.tampered_sequence,
-                "tampering_caught": evidence.tamper_error,
-                "anchor": anchored.map(|(_, anchored)| anchored.to_json()),
-            })
-            .to_string(),
-        );
-    }
-    let rejected = if fed.rejected > 0 { format!(", {} rejected", fed.rejected) } else { String::new() };
-    let mut shown = vec![
-        ("stream", stream.to_string()),
-        ("events", format!("{} accepted{rejected}, from {}", fed.accepted, fed.sources)),
-        (
-            "speed",
-            format!(
-                "{:.0} events/s, signed, sent, verified, ordered and durable{BUILD_NOTE}",
-                fed.events_per_sec()
-            ),
-        ),
-        ("head sequence", evidence.head.to_string()),
-        ("merkle root", evidence.merkle_root.clone()),
-        ("state root", evidence.state_root.clone()),
-        ("proof", format!("event {} is under the root: checked offline", evidence.proved_sequence)),
-        ("export", format!("{}: verified offline", evidence.export)),
-        (
-            "tampered copy",
-            format!("event {} changed; caught: {}", evidence.tampered_sequence, evidence.tamper_error),
-        ),
-    ];
-    shown.extend(anchored.into_iter().flat_map(|(chain, anchored)| anchored.report_lines(chain)));
-    output::fields(shown)?;
-    let data = data.display();
-    let tenant = stream.tenant_id;
-    let store = stream.store_id;
-    let bowline = invoked_command();
-    let against = match anchored {
-        Some((chain, _)) if chain.outlives_demo() || options.serve => {
-            format!("  {bowline} verify anchor {} {}\n", evidence.export, chain.verify_anchor_args())
-        }
-        _ => String::new(),
-    };
-    output::print_message(&format!(
-        "\nNext:\n  {bowline} verify export {}\n{against}  {bowline} serve --data {data} &\n  \
-         {bowline} --data {data} head\n  \
-         {bowline} --data {data} tail --tenant {tenant} --store {store} --no-follow\n  \
-         echo '{{\"hello\":\"line\"}}' | {bowline} --data {data} append",
-        evidence.export
-    ));
-    Ok(())
 }
 
 /// Returns the command that invoked this binary, so that suggested commands work even if it is not on `PATH`.

@@ -71,7 +71,7 @@ async fn run_demo(
     let log_key = log_keys[0].to_string();
     let source = Box::new(MonitoredNodeClient(node.client()?));
     let monitor = Arc::new(LogMonitor::new(supplier.clone(), log_keys.clone(), vec![demo.stream], source)?);
-    tokio::spawn(serve_on(
+    bowline_runtime::spawn(serve_on(
         server,
         Witness { folder: supplier.clone(), log_keys, monitor: Some(Arc::clone(&monitor)) },
         shutdown.clone(),

@@ -6,9 +6,12 @@
 //! restarts. Opening a database evicts its cached pages, so that recovery sees what is on the disk. This
 //! crate is independent of any table or record format.
 
+#[cfg(feature = "redb")]
 mod backend;
+#[cfg(feature = "redb")]
 mod database;
 mod sync;
 
+#[cfg(feature = "redb")]
 pub use database::{IntegrityCheck, copy_table, is_corruption, open};
 pub use sync::{move_into_place, replace_file, sync_failure, sync_folder, write_file};

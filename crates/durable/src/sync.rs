@@ -61,6 +61,7 @@ pub(crate) fn record_sync_result(path: &Path, result: io::Result<()>) -> io::Res
 }
 
 /// Fails if a sync has failed in the folder that contains `file`.
+#[cfg(feature = "redb")]
 pub(crate) fn ensure_writable(file: &Path) -> io::Result<()> {
     file.parent().and_then(sync_failure).map_or(Ok(()), |failure| Err(io::Error::other(failure)))
 }

@@ -179,8 +179,14 @@ async fn import(
         #[allow(unreachable_patterns, reason = "a build can leave out a product's subsystem")]
         other => {
             let product = other.as_str();
+            let feature = match other {
+                ImportSourceProduct::CasperSidecar => "casper",
+                ImportSourceProduct::Cewce => "approvals",
+                _ => "triggers",
+            };
             return Err(ImportError::Usage(format!(
-                "this build lacks the subsystem that replaces `{product}`"
+                "this build lacks the subsystem that replaces `{product}`: {}",
+                bowline_runtime::build_advice(feature)
             )));
         }
     }

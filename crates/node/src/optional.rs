@@ -182,9 +182,7 @@ pub(crate) fn unsupported_role_error(role_name: &str) -> Option<String> {
 impl OptionalSubsystem {
     fn omitted_message(&self) -> String {
         let Self { name, feature, .. } = self;
-        format!(
-            "this build has no `{name}`: build bowline with its default features, or with `--features {feature}`"
-        )
+        format!("this build has no `{name}`: {}", bowline_runtime::build_advice(feature))
     }
 }
 
@@ -218,7 +216,7 @@ mod tests {
                 part.sections.iter().map(|section| unsupported_setting_error(&format!("{section}.x")));
             for refused in refused.chain(part.role.map(|role| unsupported_role_error(role.name))) {
                 let named =
-                    refused.is_some_and(|text| text.contains(&format!("`--features {}`", part.feature)));
+                    refused.is_some_and(|text| text.contains(&format!("--features {}`", part.feature)));
                 assert_eq!(named, !part.is_built, "{}", part.name);
             }
         }

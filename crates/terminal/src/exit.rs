@@ -79,6 +79,11 @@ impl CommandError {
         Self::new(CommandExitCode::Usage, cause)
     }
 
+    /// A failure because `what` needs a Cargo feature that this binary was built without.
+    pub fn omitted_feature(what: &str, feature: &str) -> Self {
+        Self::usage(format!("this build has no `{what}`")).with_hint(bowline_runtime::build_advice(feature))
+    }
+
     /// A failure that is a negative result.
     pub fn negative_result(cause: impl Into<String>) -> Self {
         Self::new(CommandExitCode::No, cause)

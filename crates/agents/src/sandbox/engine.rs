@@ -161,7 +161,10 @@ impl Sandbox {
                 return Err(ModuleRejection::Invalid(error.to_string()));
             }
             Err(ModuleError::Audit(error)) => {
-                let hint = "floats, WASI and components need a build with the Cargo feature `components`";
+                let hint = format!(
+                    "this build runs no floats, WASI or components: {}",
+                    bowline_runtime::build_advice("components")
+                );
                 return Err(ModuleRejection::Invalid(format!("{error} ({hint})")));
             }
             Err(ModuleError::Engine(problem)) => return Err(ModuleRejection::Fault(problem)),

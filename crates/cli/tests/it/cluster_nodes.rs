@@ -3,7 +3,7 @@
 //! Nodes are numbered from 1 and named `node-N`. They share the runbook's settings file and the site's database, if it has one.
 //! Each has its own admin key, and keeps its ports across restarts.
 
-#[path = "../../../demo/src/network.rs"]
+#[path = "../../../demo/src/subsystems/network.rs"]
 mod network;
 
 use std::collections::BTreeMap;

@@ -88,7 +88,19 @@ impl ApplyResourceKind {
     }
 
     pub(super) fn unsupported_error(self) -> CommandError {
-        CommandError::usage(format!("this build of bowline does not support {}", self.plural()))
+        let feature = match self {
+            Self::Workflow => "approvals",
+            Self::Contract => "chain",
+            Self::Agent => "agents",
+            Self::Schema
+            | Self::Setting
+            | Self::Action
+            | Self::McpServer
+            | Self::Endpoint
+            | Self::Trigger
+            | Self::InboundSource => "triggers",
+        };
+        CommandError::omitted_feature(&self.plural(), feature)
     }
 }
 

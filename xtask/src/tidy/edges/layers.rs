@@ -16,6 +16,7 @@ const FILES: &str = "bowline-files";
 const TEST_SERVERS: &str = "bowline-test-servers";
 const PROJECTION: &str = "bowline-projection";
 const ROUTE_MACROS: &str = "bowline-route-macros";
+const SHARED_FEATURES: &str = "bowline-shared-features";
 const TYPES: &str = "bowline-types";
 const VES: &str = "bowline-ves";
 const RECORDS: &str = "bowline-records";
@@ -76,7 +77,8 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule { name: RUNTIME, layer: 0, may_use: &[TYPES, ASYNC_TRAIT] },
     CrateLayerRule { name: ASYNC_TRAIT, layer: 0, may_use: &[] },
     CrateLayerRule { name: ROUTE_MACROS, layer: 0, may_use: &[] },
-    CrateLayerRule { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
+    CrateLayerRule { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME, DURABLE] },
+    CrateLayerRule { name: SHARED_FEATURES, layer: 0, may_use: &[] },
     CrateLayerRule { name: FILES, layer: 0, may_use: &[TYPES] },
     CrateLayerRule { name: WIRE, layer: 0, may_use: &[TYPES] },
     CrateLayerRule { name: DURABLE, layer: 0, may_use: &[] },
@@ -412,7 +414,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: CLI,
         layer: 6,
-        may_use: &[COMMANDS, DEMO, IMPORTER, NODE, ORIGINALS, RUNTIME, TERMINAL],
+        may_use: &[COMMANDS, DEMO, IMPORTER, NODE, ORIGINALS, RUNTIME, SHARED_FEATURES, TERMINAL],
     },
     CrateLayerRule {
         name: BENCH,

@@ -22,14 +22,14 @@ use bowline_terminal::response::VerbatimJson;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::own_node::InProcessDemoNode;
 use super::receiver::DemoWebhookReceiver;
-use super::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
 
-const SETTINGS: &str = include_str!("../../../examples/purchase/node.yaml");
-const PURCHASE: &str = include_str!("../../../examples/purchase/purchase.yaml");
-const AGENT: &[u8] = include_bytes!("../../agents/modules/tool-caller.wasm");
-const CONTRACT: &[u8] = include_bytes!("../../chain/contracts/erc20.wasm");
+const SETTINGS: &str = include_str!("../../../../examples/purchase/node.yaml");
+const PURCHASE: &str = include_str!("../../../../examples/purchase/purchase.yaml");
+const AGENT: &[u8] = include_bytes!("../../../agents/modules/tool-caller.wasm");
+const CONTRACT: &[u8] = include_bytes!("../../../chain/contracts/erc20.wasm");
 const BUNDLE: &str = "purchase.proof.json";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

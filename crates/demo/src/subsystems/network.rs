@@ -39,7 +39,7 @@ fn address_of(node: u8) -> IpAddr {
 async fn relay(listener: TcpListener, target: SocketAddr, isolated: watch::Receiver<Vec<IpAddr>>) {
     while let Ok((client, source)) = listener.accept().await {
         let mut isolated = isolated.clone();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             tokio::select! {
                 biased;
                 _ = isolated.wait_for(|side| side.contains(&source.ip()) != side.contains(&target.ip())) => {}

@@ -27,14 +27,14 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::evidence::{self, DemoEvidence};
-use super::own_node::InProcessDemoNode;
-use super::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
+use crate::evidence::{self, DemoEvidence};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
 
 /// The examples that are deployed.
-const MANAGER: &[u8] = include_bytes!("../../agents/modules/manager.wasm");
-const BIDDER: &[u8] = include_bytes!("../../agents/modules/bidder.wasm");
-const CRASHER: &[u8] = include_bytes!("../../agents/modules/crasher.wasm");
+const MANAGER: &[u8] = include_bytes!("../../../agents/modules/manager.wasm");
+const BIDDER: &[u8] = include_bytes!("../../../agents/modules/bidder.wasm");
+const CRASHER: &[u8] = include_bytes!("../../../agents/modules/crasher.wasm");
 
 /// The conversation IDs. In `BIDDING_CONVERSATION`, a parcel is awarded to the cheapest bidder; in `CRASH_CONVERSATION`, an agent crashes.
 const BIDDING_CONVERSATION: &str = "parcel-7";

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::sources::casper_recording;
+use crate::sources::casper_recording;
 
 /// The name of the recorded network.
 pub(super) const NETWORK: &str = "casper-net-1";
@@ -32,10 +32,10 @@ impl DemoCasperNode {
         let address = listener.local_addr().map_err(failed)?;
         let recording: Arc<str> = casper_recording()?.into();
         let sent = Arc::clone(&recording);
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // One task per connection, so that a client's disconnect does not affect the others.
-                tokio::spawn(serve_connection(stream, Arc::clone(&sent)));
+                bowline_runtime::spawn(serve_connection(stream, Arc::clone(&sent)));
             }
         });
         Ok(Self { address, recording })

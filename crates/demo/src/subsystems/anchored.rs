@@ -11,10 +11,12 @@ use bowline_anchor::verify::{AnchorComparison, AnchorVerificationSource};
 use bowline_anchor::{AnchorWallet, Config};
 use bowline_client::{Call, Client, answers};
 use bowline_commands::chains::endpoint;
+use bowline_commands::operate::serve::stop_signal;
 use bowline_commands::verify;
 use bowline_evm::EvmRpcClient;
 use bowline_gateway::responses::CommitmentAnswer;
-use bowline_terminal::exit::{CommandError, CommandExitCode};
+use bowline_terminal::context::CommandContext;
+use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;
 use bowline_types::{Secret, StreamId};
 use bowline_ves::ExportReport;
@@ -22,6 +24,9 @@ use bowline_wire::http_client;
 use serde_json::{Value, json};
 
 use super::dev_node::{DEV_CHAIN_ID, EvmDevNode};
+use crate::event_log::{self, AnchorReport};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, data_folder, run_unless_interrupted};
 
 /// The publicly documented private key of a development node's first account.
 const DEV_KEY: &str = "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80";
@@ -37,6 +42,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The maximum fee, in wei per unit of gas.
 const FEE_CAP: u128 = 500_000_000_000;
+
+/// Runs the demo of the event log on a node that anchors its commitments.
+pub(super) async fn run(context: &CommandContext, options: &Options) -> CommandResult {
+    let mut stop = Box::pin(stop_signal()?);
+    let started = async { DevChain::start(options.dev_node().await?).await };
+    let chain = run_unless_interrupted(&mut stop, started).await?;
+    let mut config = event_log::node_config(options, data_folder(context, Some("demo-anchor")));
+    config.anchor = chain.settings();
+    let node = InProcessDemoNode::start(config).await?;
+    let demo = async {
+        let result = event_log::append_and_verify(context, options, &node).await?;
+        let anchored = chain.prove(&node.client()?, result.stream, &result.evidence.verified).await?;
+        let anchor = AnchorReport {
+            json: anchored.to_json(),
+            lines: anchored.report_lines(&chain),
+            verify_arguments: (chain.outlives_demo() || options.serve).then(|| chain.verify_anchor_args()),
+        };
+        event_log::report(context, &result, Some(anchor))
+    };
+    let result = run_unless_interrupted(&mut stop, demo).await;
+    node.finish(result, options.serve, stop).await
+}
 
 /// A development chain with a deployed anchor contract.
 #[derive(Debug)]

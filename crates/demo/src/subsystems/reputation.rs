@@ -11,7 +11,7 @@ use bowline_types::{EvmAddress, LiteralValue, json_value};
 use bowline_wire::http_client;
 use serde_json::{Value, json};
 
-const REGISTRY: &str = include_str!("../../../contracts/artifacts/test/ERC8004Reputation.json");
+const REGISTRY: &str = include_str!("../../../../contracts/artifacts/test/ERC8004Reputation.json");
 
 /// The timeout of one call, during which a development node may mine a block.
 const CALL_TIME_MAX: Duration = Duration::from_secs(120);

@@ -139,7 +139,7 @@ async fn start_anvil(program: &Path) -> Result<(String, Child), CommandError> {
         url.map_err(|_| failed(format!("it did not start listening within {} s", WAIT_MAX.as_secs())))?;
     let url = url.ok_or_else(|| failed("it exited without listening".to_owned()))?;
     // Keep draining its output, so that it never blocks on a full pipe.
-    tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
+    bowline_runtime::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
     Ok((url, child))
 }
 

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use super::CommandError;
+use bowline_terminal::exit::CommandError;
 
 /// A loopback address without a listener, whose port the kernel does not assign for a minute.
 pub(super) fn reserve() -> Result<SocketAddr, CommandError> {

@@ -27,9 +27,10 @@ use uuid::Uuid;
 
 use super::network::PartitionableNetwork;
 use super::node_process::{DemoNodeProcess, DemoNodeSettings};
-use super::{Options, data_folder, invoked_command, ports, run_unless_interrupted};
+use super::ports;
+use crate::{Options, data_folder, invoked_command, run_unless_interrupted};
 
-const COUNTER_MODULE: &[u8] = include_bytes!("../../agents/modules/counter.wasm");
+const COUNTER_MODULE: &[u8] = include_bytes!("../../../agents/modules/counter.wasm");
 const AGENTS: [&str; 3] = ["counter-1", "counter-2", "counter-3"];
 const MESSAGES_PER_STAGE: usize = 30;
 const WAIT_MAX: Duration = Duration::from_secs(60);

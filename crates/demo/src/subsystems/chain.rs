@@ -27,9 +27,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node_process::{DemoNodeProcess, DemoNodeSettings};
-use super::{Options, data_folder, invoked_command, run_unless_interrupted};
+use crate::{Options, data_folder, invoked_command, run_unless_interrupted};
 
-const COUNTER_MODULE: &[u8] = include_bytes!("../../chain/contracts/counter.wasm");
+const COUNTER_MODULE: &[u8] = include_bytes!("../../../chain/contracts/counter.wasm");
 const CHAIN: &str = "demo";
 const CONTRACT: &str = "acc://counter.acme";
 /// The storage key of the contract's count.
@@ -331,7 +331,7 @@ impl ChainDemoResult {
             );
         }
         output::fields([
-            ("contract", format!("{CONTRACT}, called {CALLS} times in {secs:.1} s{}", super::BUILD_NOTE)),
+            ("contract", format!("{CONTRACT}, called {CALLS} times in {secs:.1} s{}", crate::BUILD_NOTE)),
             ("block", format!("{height}: three nodes have the state root {state_root}")),
             ("tampered follower", format!("stopped: {stopped}")),
             ("proof", format!("the count is {count}: checked offline, {file}")),

@@ -28,8 +28,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::own_node::InProcessDemoNode;
-use super::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
 
 /// The conventional port of the approvals listener.
 const PORT: u16 = 3_001;

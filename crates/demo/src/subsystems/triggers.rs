@@ -26,11 +26,11 @@ use tokio::time::timeout;
 
 use super::dev_node::{DEV_CHAIN_ID, EvmDevNode};
 use super::outage::EndpointOutageResult;
-use super::own_node::InProcessDemoNode;
 use super::receiver::{DemoWebhookReceiver, ReceivedDemoWebhook};
 use super::reputation::{DevNodeRpcClient, MinedDevTransaction};
 use super::triggers_report::TriggersDemoReport;
-use super::{Options, SERVE_PORT, data_folder, run_unless_interrupted};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, SERVE_PORT, data_folder, run_unless_interrupted};
 
 /// Scores below this value fire the trigger.
 const THRESHOLD: u8 = 50;

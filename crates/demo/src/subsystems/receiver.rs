@@ -58,12 +58,12 @@ impl DemoWebhookReceiver {
         let secret = new_signing_secret().map_err(CommandError::usage)?.into();
         let receiver = Self { address, secret, received: Arc::default(), failures_remaining: Arc::default() };
         let shared = receiver.clone();
-        tokio::spawn(async move {
+        bowline_runtime::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let receiver = shared.clone();
                 let serve = service_fn(move |request| receiver.clone().handle_request(request));
                 let connection = hyper::server::conn::http1::Builder::new();
-                tokio::spawn(connection.serve_connection(TokioIo::new(stream), serve));
+                bowline_runtime::spawn(connection.serve_connection(TokioIo::new(stream), serve));
             }
         });
         Ok(receiver)

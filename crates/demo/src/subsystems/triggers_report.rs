@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::dev_node::DEV_CHAIN_ID;
 use super::outage::EndpointOutageResult;
-use super::own_node::InProcessDemoNode;
 use super::receiver::ReceivedDemoWebhook;
 use super::triggers::{DemoRating, TriggersDemoChain};
-use super::{Options, invoked_command};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, invoked_command};
 
 /// The results of the triggers demo.
 #[derive(Debug)]

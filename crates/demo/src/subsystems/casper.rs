@@ -21,9 +21,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::casper_node::{DemoCasperNode, NETWORK};
-use super::evidence::{self, DemoEvidence};
-use super::own_node::InProcessDemoNode;
-use super::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
+use crate::evidence::{self, DemoEvidence};
+use crate::own_node::InProcessDemoNode;
+use crate::{Options, SERVE_PORT, data_folder, invoked_command, run_unless_interrupted};
 
 /// The conventional ports of REST, the event stream and JSON-RPC.
 const PORTS: [u16; 3] = [18_888, 19_999, 7_777];
