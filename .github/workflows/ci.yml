@@ -28,3 +28,6 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: .ci/run
+        env:
+          # The runner starts from nothing, so no later build could reuse incremental state.
+          CARGO_INCREMENTAL: "0"

@@ -27,8 +27,11 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    container: rust:1.95-bookworm
-    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      # The deployment tests create namespaces.
+      options: --privileged --init
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
         with:

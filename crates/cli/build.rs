@@ -1,4 +1,4 @@
-//! Embeds the Git commit for `--version` and `/status`, and chooses how CI links the binary.
+//! Embeds the Git commit for `--version` and `/status`, and chooses how the binary is linked for tests.
 //!
 //! `BOWLINE_COMMIT` supplies the commit where the sources are not a Git checkout, as in the Docker build. Without either, the
 //! commit is reported as unknown.
@@ -16,14 +16,14 @@ fn main() {
     assert!(commit.bytes().all(|byte| byte.is_ascii_hexdigit()), "BOWLINE_COMMIT must be a commit hash");
     commit.truncate(COMMIT_HEX_DIGITS);
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
-    link_for_ci();
+    link_for_tests();
 }
 
 /// Links the binary at fixed addresses if the environment asks for it. The loader applies a million
 /// relocations at each start of a position-independent debug build, and the tests start it thousands of
-/// times. Fixed addresses need no relocations but give up address randomization, so only `.ci/run` asks
-/// for them.
-fn link_for_ci() {
+/// times. Fixed addresses need no relocations but give up address randomization, so only
+/// `cargo xtask test` asks for them.
+fn link_for_tests() {
     println!("cargo::rerun-if-env-changed={FIXED_ADDRESSES_ENV_VAR}");
     let is_debug = std::env::var("PROFILE").is_ok_and(|profile| profile == "debug");
     if is_debug && std::env::var_os(FIXED_ADDRESSES_ENV_VAR).is_some() {

@@ -41,17 +41,8 @@ mod tests {
             script("run").arg("--in-place").env("PATH", &path).env("FAILING", failing).output().unwrap()
         };
         assert!(run("nothing").status.success());
-        for (failing, step) in [
-            ("fmt *", "format"),
-            ("xtask tidy", "tidy"),
-            ("* --no-run", "build"),
-            ("xtask test", "tests"),
-            ("xtask lint", "lint"),
-            ("xtask console *", "console"),
-            ("clippy --workspace *", "clippy"),
-            ("* --no-default-features *", "clippy-minimal"),
-            ("check --manifest-path fuzz/*", "fuzz-targets"),
-        ] {
+        assert!(!String::from_utf8_lossy(&run("xtask check").stdout).contains("== tests"));
+        for (failing, step) in [("xtask check", "check"), ("xtask test", "tests")] {
             let output = run(failing);
             assert!(!output.status.success(), "{step}");
             assert!(

@@ -1,4 +1,4 @@
-//! Bowline's build commands: `cargo xtask tidy`, `test`, `ci`, `soak`, `bench`, `size`, `release`,
+//! Bowline's build commands: `cargo xtask tidy`, `check`, `test`, `ci`, `soak`, `bench`, `size`, `release`,
 //! `new-subsystem`, `contracts`, `verifier`, `console`, `lint` and `fixtures`.
 //!
 //! This file only parses the command line and maps the result to an exit code. Each command is in the module
@@ -11,6 +11,7 @@
 
 mod anvil;
 mod bench;
+mod check;
 mod ci;
 mod conda;
 mod console;
@@ -56,12 +57,16 @@ enum Command {
     ///
     /// Prints each finding as `path:line: fault; fix` and exits 1 if there is any.
     Tidy,
+    /// Run every check except the test suite: format, tidy, linters, documentation links, fuzz targets and generated files
+    ///
+    /// Prints the time of each step, and the output and command of those that fail.
+    Check,
     /// Run every test of the workspace on SQLite and PostgreSQL, with cargo-nextest
     ///
     /// Installs the programs that the selected tests need and starts private servers on free ports. The last line is
     /// `N passed, N failed`.
     Test(test::Options),
-    /// Run the format check, tidy, the tests, lint, the console's check and Clippy, and print the time of each
+    /// Run `check` and then `test`, as CI does
     Ci,
     /// Search for faults for a long time: kill nodes, fail every system call of a store, fuzz the byte rules
     ///
@@ -100,7 +105,7 @@ enum Command {
     Lint(lint::Options),
     /// Record the compatibility fixtures of a release into `fixtures/COMMIT`
     ///
-    /// Runs that release on both stores and keeps its data, backups, proofs and public interface; see fixtures/README.md.
+    /// Runs that release on both stores and keeps its data, backups and proofs; see fixtures/README.md.
     Fixtures(fixtures::Options),
 }
 
@@ -126,6 +131,7 @@ fn run(cli: Cli) -> Result<bool> {
             println!("{}", outcome.summary_line());
             Ok(outcome.is_success())
         }
+        Command::Check => check::run(&workspace),
         Command::Ci => ci::run(&workspace),
         Command::Fixtures(options) => fixtures::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),

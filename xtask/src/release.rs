@@ -11,17 +11,18 @@ mod deb;
 mod image;
 mod install;
 mod npm;
+mod small_build;
 mod tools;
 mod wheel;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use crate::workspace::Workspace;
-use crate::{size, verifier};
+use crate::{size, test, verifier};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -33,7 +34,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 
-    /// Also install each package and run the demos, and build each Rust library from its crate file
+    /// Also install each package and run the demos, build each Rust library from its crate file, run the tests of
+    /// `test --only release`, and try the build without subsystems
     #[arg(long)]
     check: bool,
 }
@@ -110,6 +112,11 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     if options.check {
         install::check(&source, &packages, &target)?;
         crates::package(workspace, &[])?;
+        let options = test::Options { only: Some(test::TestGroup::Release), ..test::Options::default() };
+        let outcome = test::run(workspace, &options)?;
+        ensure!(outcome.is_success(), "the release's tests: {}", outcome.summary_line());
+        // This comes last, because it replaces the debug binary that the tests run.
+        small_build::check(workspace, &target)?;
     }
     write_checksums(&output, &[&stripped, &packages.deb, &packages.wheel, &packages.npm, &image])?;
     println!("{}", output.display());

@@ -93,6 +93,8 @@ impl<'w> Nextest<'w> {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.workspace.cargo_tool(&self.program);
+        // The tests start the binary thousands of times; see crates/cli/build.rs.
+        command.env("BUILD_WITH_FIXED_ADDRESSES", "1");
         command.arg("nextest").args(arguments);
         command
     }
