@@ -13,7 +13,7 @@ use super::{TidyFinding, TidyInput};
 const FOLDERS: [&str; 2] = ["/migrations/sqlite/", "/migrations/postgres/"];
 
 /// The schema version of the last release. Raise it when a release's fixtures are recorded.
-pub(crate) const RELEASED_SCHEMA: u32 = 91;
+pub(crate) const RELEASED_SCHEMA: u32 = 95;
 
 /// Statements that can break a running release, as sequences of keywords.
 const BREAKING_STATEMENTS: [&str; 9] = [
