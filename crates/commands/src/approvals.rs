@@ -73,9 +73,8 @@ struct ApprovalsConnectionArgs {
     signing_key: Option<PathBuf>,
 }
 
-// Approval commands.
+// These are not deferred, because `transition` changes an option that must already exist.
 #[derive(Debug, Subcommand)]
-#[command(defer = true)]
 enum Command {
     #[command(flatten)]
     People(people::Command),
