@@ -134,13 +134,13 @@ fn parse_sibling(text: &str) -> Result<Option<Hash>, String> {
 
 /// The entry point of `stateset-sequencer-admin`.
 pub fn run_as_tool() -> CommandResult {
-    dispatch(Cli::parse())
+    dispatch(parse(std::env::args_os().collect())?)
 }
 
 /// Runs `bowline admin`. The global options of `bowline` also apply.
 pub fn run(context: &CommandContext, options: Options) -> CommandResult {
     context.reject_curl()?;
-    let mut cli = Cli::parse_from(std::iter::once(OsString::from("bowline admin")).chain(options.arguments));
+    let mut cli = parse(std::iter::once(OsString::from("bowline admin")).chain(options.arguments).collect())?;
     cli.database.json |= context.is_json();
     if cli.database.data.is_none() {
         cli.database.data = context.explicit_data_folder().map(Path::to_owned);
@@ -148,6 +148,14 @@ pub fn run(context: &CommandContext, options: Options) -> CommandResult {
             cli.database.database_url.or_else(|| Some(context.database_url()?.reveal().to_owned()));
     }
     dispatch(cli)
+}
+
+fn parse(words: Vec<OsString>) -> Result<Cli, CommandError> {
+    const ANCHOR_COMMAND: &str = "ves-commit-and-anchor";
+    if !cfg!(feature = "anchor") && words.iter().any(|word| word == ANCHOR_COMMAND) {
+        return Err(CommandError::omitted_feature(ANCHOR_COMMAND, "anchor"));
+    }
+    Ok(Cli::parse_from(words))
 }
 
 impl DatabaseArgs {

@@ -12,10 +12,11 @@ use crate::size::MINIMAL_BUILD_FLAG;
 use crate::workspace::Workspace;
 
 /// Commands that the build lacks, with the feature that their error must name.
-const OMITTED_COMMANDS: [(&str, &str); 4] = [
+const OMITTED_COMMANDS: [(&str, &str); 5] = [
     ("init project", "triggers"),
     ("agent list", "agents"),
     ("verify approval file", "approvals"),
+    ("admin ves-commit-and-anchor", "anchor"),
     ("demo --story", "demo"),
 ];
 
