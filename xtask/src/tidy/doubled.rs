@@ -69,6 +69,7 @@ const ALLOWED_DUPLICATES: &[(&str, &str)] = &[
     ("toml", "comes with age, at compile time only"),
     ("untrusted", "comes with casper-types"),
     ("wasmparser", "comes with wasmi, which only the tests use"),
+    ("wast", "wasmtime-wasi has an old one at compile time, and the tests use the current one"),
 ];
 
 const DEPENDENTS_SHOWN_MAX: usize = 4;
