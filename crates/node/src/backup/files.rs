@@ -171,8 +171,8 @@ pub(super) async fn copy_into(
     for copied in join_all(copies).await {
         marks.extend(copied?);
     }
-    let left_out =
-        optional::omitted_subsystems().filter(|part| part.has_files && data.join(part.name).exists());
+    let left_out = optional::omitted_subsystems()
+        .filter(|part| part.has_files && has_subsystem_files(&data.join(part.name)));
     marks.extend(left_out.map(|part| {
         let absent = format!("this build of bowline does not include `{}` and cannot copy them", part.name);
         SubsystemBackupStatus { part: part.name.to_owned(), absent: Some(absent), paused_ms: None }
@@ -307,6 +307,32 @@ pub async fn audit_files(data: &Path) -> Result<StoreAuditFindings, BackupError>
     audit_subsystem_files(&copied.map(|mark| mark.part.as_str()).collect(), &fetched.folder).await
 }
 
+/// Whether a subsystem has left files in its folder. A folder that cannot be read counts as having some.
+///
+/// The command line saves its signing keys as JSON files in `agents`, also on a node that has never hosted an agent.
+fn has_subsystem_files(folder: &Path) -> bool {
+    let is_signing_key = |entry: &fs::DirEntry| entry.path().extension().is_some_and(|kind| kind == "json");
+    match fs::read_dir(folder) {
+        Ok(mut entries) => !entries.all(|entry| entry.as_ref().is_ok_and(is_signing_key)),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+    }
+}
+
 fn subsystem_files_error(part: &'static str) -> impl FnOnce(BackupFilesError) -> BackupError {
     move |error| BackupError::Part { part, problem: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signing_keys_are_not_the_files_of_hosted_agents() {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(!has_subsystem_files(&folder.path().join("absent")));
+        fs::write(folder.path().join("default.json"), "{}").unwrap();
+        assert!(!has_subsystem_files(folder.path()));
+        fs::write(folder.path().join("agents.redb"), "").unwrap();
+        assert!(has_subsystem_files(folder.path()));
+    }
 }
