@@ -53,7 +53,9 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     };
     ElidedLifetimes(&lifetime).visit_type_mut(&mut output);
     if let Some(body) = body {
-        let moves: Vec<Stmt> = signature.inputs.iter_mut().enumerate().filter_map(move_into_future).collect();
+        let arguments = signature.inputs.iter_mut().enumerate();
+        let moves: Vec<Stmt> =
+            arguments.filter_map(|(position, argument)| move_into_future(position, argument)).collect();
         // Nothing tells an async block its type, so the first `return` does. The body's results are then coerced to it.
         *body = parse_quote!({
             ::std::boxed::Box::pin(async move {
@@ -87,7 +89,7 @@ fn shared_lifetime(signature: &mut Signature) -> Lifetime {
 /// Returns the statement that keeps an owned argument alive until the future ends, as an `async fn` does.
 ///
 /// An async block captures only what it uses, so an unused permit or guard would be dropped before the first poll.
-fn move_into_future((position, argument): (usize, &mut FnArg)) -> Option<Stmt> {
+fn move_into_future(position: usize, argument: &mut FnArg) -> Option<Stmt> {
     let FnArg::Typed(argument) = argument else {
         return Some(parse_quote!(let _ = &self;));
     };
