@@ -48,9 +48,10 @@ doctor() {
         timeout $DOCTOR_SECS_MAX docker compose exec -T -e INDEXER_STATUS_URL=http://ponder-indexers:42069 api-gateway \
             sh -c 'BOWLINE_API_KEY=$BOOTSTRAP_ADMIN_API_KEY exec bowline doctor '"$words"
     else
+        export BOWLINE_API_KEY=${BOWLINE_API_KEY:-${BOOTSTRAP_ADMIN_API_KEY:-}}
+        [ -n "$BOWLINE_API_KEY" ] || unset BOWLINE_API_KEY
         # shellcheck disable=SC2086
-        BOWLINE_API_KEY=${BOWLINE_API_KEY:-${BOOTSTRAP_ADMIN_API_KEY:-}} \
-            timeout $DOCTOR_SECS_MAX bowline doctor $words
+        timeout $DOCTOR_SECS_MAX bowline doctor $words
     fi 2>&1
     [ $? -ne 124 ] || echo "no answer within $DOCTOR_SECS_MAX s"
 }

@@ -169,8 +169,13 @@ impl CommandContext {
 
     /// Returns the credential for the server at `url`.
     fn api_key(&self, url: &Url) -> Result<Option<ApiKey>, CommandError> {
-        let given = self.global.api_key.as_deref().map(str::trim).filter(|key| !key.is_empty());
-        if let Some(key) = given {
+        if let Some(key) = self.global.api_key.as_deref().map(str::trim) {
+            // A script whose sign-in failed passes an empty key, and must not continue as the administrator.
+            if key.is_empty() {
+                let option = program::running().api_key;
+                return Err(CommandError::usage(format!("the key in {option} is empty"))
+                    .with_hint("pass a key, or leave it unset to use the local administrator's"));
+            }
             return Ok(Some(ApiKey::new(key)));
         }
         let path = self.data_folder().join("admin.key");
@@ -232,5 +237,28 @@ pub async fn until_interrupted<T>(
 pub async fn interrupt() {
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn an_empty_key_does_not_fall_back_to_the_administrators() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join("admin.key"), "secret").unwrap();
+        let key_for = |given: Option<&str>| {
+            let matches = GlobalArgs::augment_args(clap::Command::new("test")).get_matches_from(["test"]);
+            let mut global = GlobalArgs::from_arg_matches(&matches).unwrap();
+            global.data = Some(data.path().to_owned());
+            global.api_key = given.map(str::to_owned);
+            CommandContext::new(global).api_key(&"http://localhost".parse().unwrap())
+        };
+        assert!(key_for(None).unwrap().is_some());
+        assert!(key_for(Some("")).is_err());
+        assert!(key_for(Some(" \n")).is_err());
     }
 }
