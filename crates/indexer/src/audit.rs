@@ -4,7 +4,7 @@
 //! and nothing later, had been written. Among logs that were not retracted, those up to that number must
 //! belong to that block or a lower one, and the rest to a higher one. Logs of the block itself must carry its
 //! hash. No indexer event may follow the last block; such an event means that the checkpoint was rolled back.
-//! [`SnapshotSourceRows::find_inconsistencies`] checks the invariants common to all sources, and a source that violates them is
+//! [`SnapshotSourceRows::inconsistencies`] checks the invariants common to all sources, and a source that violates them is
 //! skipped here.
 
 use std::collections::{BTreeMap, HashMap};

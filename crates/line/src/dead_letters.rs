@@ -3,7 +3,7 @@
 //! A rejected event is put in a bounded in-memory buffer and written by a separate task, so storing it never
 //! delays or fails a response. If the buffer is full, the event is counted and dropped. Dead letters are
 //! never retried automatically, because the client was notified of the rejection and may have acted on it.
-//! Only events from [`EventIntake`](crate::Intake) get here, and its callers have checked permission to write to
+//! Only events from [`EventIntake`](crate::EventIntake) get here, and its callers have checked permission to write to
 //! the stream.
 
 use std::sync::Arc;

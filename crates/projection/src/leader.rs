@@ -2,7 +2,7 @@
 //!
 //! A term begins when the lease is acquired. It ends when the lease is lost, when no renewal succeeds within
 //! the lease's time to live, or when the work returns. Work that writes checks its lease in each transaction
-//! ([`bowline_store::Tx::keep_renewing`]), so a process that was suspended past the end of its term cannot write when
+//! ([`bowline_store::Tx::hold_lease`]), so a process that was suspended past the end of its term cannot write when
 //! it resumes.
 
 use std::sync::Arc;

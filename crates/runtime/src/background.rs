@@ -1,7 +1,7 @@
 //! A second runtime for the work of noisy tenants, which yields to other work. Its threads have a lower
 //! priority, and are preempted as soon as another thread wakes.
 //!
-//! Only a [movable](Background::movable) task can migrate to it. The tasks that it spawns there, and its
+//! Only a [movable](BackgroundRuntime::movable) task can migrate to it. The tasks that it spawns there, and its
 //! blocking calls, stay there. Until the background runtime is started, everything runs in one runtime, as in
 //! a simulation.
 

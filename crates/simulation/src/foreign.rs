@@ -1,6 +1,6 @@
 //! All unsafe code in this crate: callbacks invoked from C, and replacements for C library functions.
 //!
-//! - An SQLite VFS (`sqlite3_vfs`) backed by a [`SimulatedDisk`]. Each function converts its C arguments and calls a
+//! - An SQLite VFS (`sqlite3_vfs`) backed by a [`crate::disk::SimulatedDisk`]. Each function converts its C arguments and calls a
 //!   safe method in `disk`. SQLite guarantees that it passes only pointers made valid by its own calls, and
 //!   that each file is used by one thread at a time.
 //! - `getrandom` and `clock_gettime`. The linker prefers these symbols over the C library's, so all IDs, hash

@@ -39,7 +39,7 @@ pub trait BackupFiles: Send + Sync {
     }
 
     /// Replaces [`Self::archive`] for a subsystem whose files [must match the store's
-    /// snapshot](Self::shares_cut). It MUST establish its snapshot in a time that does not depend on the
+    /// snapshot](Self::needs_store_snapshot_point). It MUST establish its snapshot in a time that does not depend on the
     /// store's size. The store's snapshot is opened before the subsystem resumes.
     ///
     /// # Errors

@@ -334,7 +334,7 @@ impl FactSource for TriggerQueueFactSource {
     }
 }
 
-/// Finds the triggers to report in [`TriggerFacts::find_unguarded_triggers`].
+/// Finds the triggers to report in [`TriggerFacts::triggers_without_signer_check`].
 async fn find_unguarded_triggers(inspector: &dyn Diagnostics) -> Result<Vec<(String, String)>, StoreError> {
     const LISTED_MAX: usize = 10;
     let prefixes = signer::NODE_TYPES.map(|(prefix, _)| prefix);

@@ -46,7 +46,7 @@ impl MeteringExports {
     }
 }
 
-/// Calls a function on a fresh instance, as [`Module::call`](bowline_wasm::Module::call) does.
+/// Calls a function on a fresh instance, as [`bowline_wasm::CompiledWasmModule::call`] does.
 pub fn call<H: Host>(
     module: &[u8],
     settings: &EngineSettings,

@@ -18,7 +18,7 @@ pub struct ExecutionRules {
     pub env_abort: bool,
     /// The size of the smallest module that can be deployed.
     pub module_bytes_min: usize,
-    /// Whether a deployment fails unless the module passes [`audit_new_module`](crate::admit).
+    /// Whether a deployment fails unless the module passes [`audit_new_module`](crate::audit_new_module).
     pub limits_compilation: bool,
     /// How the transaction signatures in a block are verified.
     pub signatures: SignatureVerificationAlgorithm,

@@ -118,7 +118,7 @@ pub(crate) async fn list_protecting(
     decode_protecting(&select.bind(tenant_id).read(engine).await?)
 }
 
-/// Like [`protecting`], but for all organizations. The doctor uses it.
+/// Like [`list_protecting`], but for all organizations. The doctor uses it.
 pub(crate) async fn inspect_protecting(
     inspector: &dyn Diagnostics,
 ) -> Result<Vec<ApprovalRequiredAction>, StoreError> {

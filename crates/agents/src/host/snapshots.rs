@@ -1,6 +1,6 @@
 //! Snapshots of the metrics of agents and of their node.
 //!
-//! This module only defines values: [`super::counters`] collects them, and the routes and the metrics endpoint serve them.
+//! This module only defines values: [`super::tally`] collects them, and the routes and the metrics endpoint serve them.
 //! None of them is an estimate.
 
 use std::time::Duration;

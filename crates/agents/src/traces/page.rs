@@ -85,7 +85,7 @@ impl HopPage {
         Self { number, entries, texts, outcomes: Vec::new() }
     }
 
-    /// Adds a hop whose texts are [shortened](Hop::shortened).
+    /// Adds a hop whose texts are truncated.
     pub(super) fn push(&mut self, recorded_at: Instant, hop: &MessageHop) {
         let message = &*hop.message;
         let outcome = (hop.outcome != HopOutcome::Handled).then(|| {

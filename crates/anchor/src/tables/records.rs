@@ -158,7 +158,7 @@ pub enum AnchorSendChange {
     Mined(MinedTransactionInfo),
     /// The send's block was removed by a reorg.
     Reopened,
-    /// The send is final, and its commitments receive an [`FinalAnchorRecord`].
+    /// The send is final, and its commitments receive their anchor.
     Anchored,
     /// The send will never take effect, for the given reason. Its commitments become pending again.
     Void(String),

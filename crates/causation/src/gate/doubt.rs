@@ -51,7 +51,7 @@ impl AutomationRegistry {
     /// Otherwise the event log would show only a new event.
     ///
     /// # Errors
-    /// See [`CausationJournal::note`].
+    /// See [`CausationJournal::append_note`].
     pub async fn inherit_doubt(
         &self,
         tenant_id: TenantId,

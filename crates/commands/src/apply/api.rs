@@ -90,7 +90,7 @@ impl ApplyApiClient {
         Ok(api)
     }
 
-    /// Like [`Self::text`], and parses the response.
+    /// Like [`Self::request_text`], and parses the response.
     pub(super) async fn send(&self, call: Call) -> Result<Value, ApiError> {
         answers::parse(&self.request_text(call).await?)
     }

@@ -3,7 +3,7 @@
 /// A list with one element per waiting job, due or not. Only its length is meaningful.
 pub(super) const WAITING_COUNT_KEY: &str = "action_jobs";
 
-/// The IDs of the waiting jobs that are due, scored by [`entry::rank`].
+/// The IDs of the waiting jobs that are due, scored by [`super::entry::rank`].
 pub(super) const DUE_KEY: &str = "action_jobs_ranked";
 
 /// The legacy keys in which earlier releases kept the due jobs as a list.

@@ -1,6 +1,6 @@
 //! HTTP routes for chain events and the indexer's status, and the indexer's own status listener.
 //!
-//! The gateway serves [`routes`] to principals with read permission. [`IndexerStatusListener`] has its own address
+//! The gateway serves [`routes()`] to principals with read permission. [`IndexerStatusListener`] has its own address
 //! and requires no credentials.
 
 pub(crate) mod events;

@@ -25,7 +25,7 @@ use crate::config::sends_checksums;
 pub(crate) const IDLE_TIMEOUT_SECS: u64 = 30;
 /// The largest idle timeout.
 const IDLE_TIMEOUT_SECS_MAX: u64 = 3_600;
-/// Immediate retries of one request; [`Bucket`] retries transfers beyond these.
+/// Immediate retries of one request; [`super::bucket::RetryingS3Bucket`] retries transfers beyond these.
 const RETRIES_MAX: usize = 5;
 /// Bytes read from a file at a time.
 const READ_BYTES: usize = 256 << 10;

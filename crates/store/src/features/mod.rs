@@ -66,7 +66,7 @@ pub(crate) struct FeatureGate {
 /// Allows the use of a feature, and records it. It MUST NOT be called within a transaction.
 ///
 /// # Errors
-/// [`StoreError::UpgradeIncompleteError`] if a node would misread the feature.
+/// [`StoreError::UpgradeIncomplete`] if a node would misread the feature.
 pub fn require(engine: &Engine, feature: Feature) -> BoxFuture<'_, Result<(), StoreError>> {
     async move {
         let gate = gate(engine);

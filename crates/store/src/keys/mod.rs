@@ -66,7 +66,7 @@ pub trait KeyStore: Debug + Send + Sync + 'static {
     ///
     /// - A revoked key MUST never change again. Revoking it a second time has no effect.
     /// - Once this returns, no process can write an event that was verified against the key's previous state
-    ///   (see [`LineStore::append`](crate::LineStore::append)).
+    ///   (see [`EventStore::append`](crate::EventStore::append)).
     async fn change_agent_key(
         &self,
         name: AgentKeyIdentifier,

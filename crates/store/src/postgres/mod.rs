@@ -146,7 +146,7 @@ pub struct PostgresStoreState {
     pub(crate) archive: Arc<SegmentReader>,
     pub(crate) features: Arc<FeatureGate>,
     pub(crate) continuity: Arc<ContinuityGate>,
-    /// Whether this is the view of [`Self::bypassing_gate`].
+    /// Whether this is the view of [`PostgresStore::bypassing_gate`].
     is_bypass: bool,
     pub(crate) tail: StreamHeadNotifier,
     background: BackgroundRuntime,

@@ -33,7 +33,7 @@ pub trait SourceStore: Debug + Send + Sync + 'static {
     ///   succeeded after all.
     /// - Every event of the batch MUST be new, and is written in the given order. An existing event fails the
     ///   call with [`StoreError::Internal`], and nothing is written.
-    /// - Otherwise it behaves like [`crate::LineStore::append`], including waking tail readers.
+    /// - Otherwise it behaves like [`crate::EventStore::append`], including waking tail readers.
     /// - The newest 1,024 blocks of a source are retained, which always includes the newest one.
     async fn append_from_source(
         &self,

@@ -180,7 +180,7 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
     async fn lagging_tenants(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError>;
 
     /// Leaves organizations behind at `at`, which must be the position of the stream's cursor. From then on,
-    /// only steps with [`MatchCommit::lagging_tenants`] match for them. Fails with [`StoreError::LeaseLost`] if
+    /// only steps with a commit for lagging tenants match for them. Fails with [`StoreError::LeaseLost`] if
     /// another process holds the lane's lease.
     async fn detach_tenants(
         &self,

@@ -1,6 +1,6 @@
 //! The disk cache of compiled code, for hosts that configure their own Wasmtime engine.
 //!
-//! It has the format, checksum and eviction of [`Engine`](super::Engine)'s cache. A damaged or incompatible file is
+//! It has the format, checksum and eviction of [`crate::MeteredWasmEngine`]'s cache. A damaged or incompatible file is
 //! removed and counts as a miss. Nothing here audits or meters code.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -100,7 +100,7 @@ impl CompiledWasmModule {
     }
 
     /// Like [`Self::call`]. After a trap it also returns the indexes of the innermost 32 functions on the stack,
-    /// which [`ModuleSymbols`](crate::Symbols) resolves to names.
+    /// which [`ModuleSymbols`](crate::ModuleSymbols) resolves to names.
     pub fn call_with_backtrace<H: Host>(
         &self,
         host: H,
