@@ -149,7 +149,9 @@ pub(crate) fn json_string(value: &Value) -> String {
 
 pub(crate) async fn readme_refund_example_runs_verbatim(site: Arc<TestEnvironment>) {
     let (_, section) = include_str!("../../../../README.md").split_once("\n## An approved refund\n").unwrap();
-    let block = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0;
+    let mut blocks = section.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
+    assert!(blocks.next().unwrap().starts_with("cargo build "));
+    let block = blocks.next().unwrap();
     let (_, in_project) = block.split_once('\n').unwrap();
     assert!(include_str!("../../../../examples/refund/README.md").contains(in_project));
     let port = free_port().to_string();
