@@ -210,10 +210,13 @@ impl DemoCommandRunner<'_> {
         process.args(command.split(' ')).current_dir(self.node.data()).env_clear().envs([
             ("BOWLINE_URL", self.node.url().as_str()),
             ("BOWLINE_DATA", "."),
-            ("BOWLINE_API_KEY", api_key),
             ("WEBHOOK_URL", self.receiver.url().as_str()),
             ("WEBHOOK_SECRET", self.receiver.secret()),
         ]);
+        // Without a key, the command uses the administrator's from the data folder.
+        if !api_key.is_empty() {
+            process.env("BOWLINE_API_KEY", api_key);
+        }
         let (stdin, mut writer) = std::io::pipe().map_err(failed)?;
         writeln!(writer, "{}", self.password).map_err(failed)?;
         drop(writer);
