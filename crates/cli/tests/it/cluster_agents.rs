@@ -129,7 +129,11 @@ pub(crate) async fn every_node_serves_every_agent(site: Arc<TestEnvironment>) {
     let nine = json!(9);
     let mut line = Box::pin(stream.next_line());
     let hop = loop {
-        tokio::select! { hop = &mut line => break hop, _ = three.invoke_for_reply("crasher", &nine) => {} }
+        // An abandoned invocation could reach the mailbox after the agent is suspended below, so each is awaited.
+        three.invoke_for_reply("crasher", &nine).await;
+        if let Ok(hop) = tokio::time::timeout(std::time::Duration::from_millis(100), &mut line).await {
+            break hop;
+        }
     };
     assert_eq!(serde_json::from_str::<Value>(&hop).unwrap()["content"], 9);
 
