@@ -40,7 +40,10 @@ const WORKSPACE_STEPS: [CheckStep; 4] = [
     CheckStep {
         name: "doc-links",
         arguments: "doc --workspace --no-deps --document-private-items --locked",
-        variables: &[("RUSTDOCFLAGS", "-A warnings -D rustdoc::broken_intra_doc_links")],
+        variables: &[
+            ("RUSTDOC", "xtask/rustdoc-links.sh"),
+            ("RUSTDOCFLAGS", "-A warnings -D rustdoc::broken_intra_doc_links"),
+        ],
     },
     // It builds all tests, so the suite can start at once.
     CheckStep { name: "generated-files", arguments: "xtask test --only checks", variables: &[] },
