@@ -41,6 +41,8 @@ const WORKSPACE_STEPS: [CheckStep; 4] = [
         name: "doc-links",
         arguments: "doc --workspace --no-deps --document-private-items --locked",
         variables: &[
+            // The tests share the build script of `cli` with this step, and another value would recompile that crate.
+            ("BUILD_WITH_FIXED_ADDRESSES", "1"),
             ("RUSTDOC", "xtask/rustdoc-links.sh"),
             ("RUSTDOCFLAGS", "-A warnings -D rustdoc::broken_intra_doc_links"),
         ],
