@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Stands in for rustdoc in `cargo xtask check`, which needs only its errors.
 #
-# In a shared output folder, rustdoc rewrites the search index of all crates under a lock, which takes several times longer than
-# documenting one crate. Each crate is therefore written to its own temporary folder.
+# In a shared output folder, rustdoc rewrites the search index of all crates under a lock, which takes seconds even for an
+# empty crate. Each crate is therefore written to its own temporary folder.
 set -euo pipefail
 
 pages=$(mktemp -d)
