@@ -24,10 +24,6 @@ pub(crate) fn validate(rule: &ApprovalRule) -> Result<(), CallError> {
     problem.map_or(Ok(()), |problem| Err(CallError::invalid("approval.when", problem)))
 }
 
-/// Whether a condition applies to a total over calls, which version 0.4.0 cannot read.
-pub(crate) fn has_totals(rule: &ApprovalRule) -> bool {
-    !rule.totals().is_ok_and(|totals| totals.is_empty())
-}
 
 /// The approval workflow that the rule specifies.
 pub(crate) fn workflow(rule: &ApprovalRule) -> Result<CallWorkflow, CallError> {

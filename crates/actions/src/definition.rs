@@ -152,12 +152,6 @@ impl NamedActionDefinition {
         self.clients.iter().find(|(_, named)| **named == id).map(|(name, _)| name.as_str())
     }
 
-    /// Whether the definition has a field that version 0.4.0 cannot read.
-    pub(crate) fn needs_prepared_requests(&self) -> bool {
-        self.secrets.is_some()
-            || !self.clients.is_empty()
-            || self.approval.as_ref().is_some_and(|rule| rule.role.is_some())
-    }
 
     pub(crate) fn hash(&self) -> Hash {
         hash_of(&self.effect_settings())

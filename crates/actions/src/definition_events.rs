@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 
 use bowline_causation::calls::CallError;
 use bowline_causation::{CausationJournal, NewJournalEvent, names};
-use bowline_store::{EntityFilter, ReadQuery};
 use bowline_types::{EventId, TenantId};
 use bowline_workflow::call::{ActionDefinition, ActionDeletion, Change, REVISIONS_MAX};
 use serde_json::{Value, json};
@@ -43,20 +42,13 @@ impl NamedActionService {
         Ok(())
     }
 
-    /// Appends the event of a deletion, if the journal has any definition event. A journal without one may
-    /// still be read by version 0.4.0.
+    /// Appends the event of a deletion.
     pub(crate) async fn record_deletion(
         &self,
         tenant_id: TenantId,
         action: String,
         by: String,
     ) -> Result<(), CallError> {
-        let entity = EntityFilter { entity_type: names::ACTION_DEFINITION.to_owned(), entity_id: None };
-        let query =
-            ReadQuery { entity: Some(entity), ..ReadQuery::from(CausationJournal::stream(tenant_id), 1, 1) };
-        if self.journal().line().store.read(query).await?.events.is_empty() {
-            return Ok(());
-        }
         let entity_id = format!("{action}/deleted");
         let deletion = ActionDeletion { action, change: Change { by, at: self.now() } };
         let event = new_event(tenant_id, names::ACTION_DELETED, entity_id, json!(deletion));

@@ -7,7 +7,6 @@ use bowline_causation::calls::{CallError, CallWorkflow};
 use bowline_deliveries::{ActionConfigChange, MASK, SubmittedActionSettings, conceal_config};
 use bowline_schemas::InputSchema;
 use bowline_store::StoreError;
-use bowline_store::features::{self, Feature};
 use bowline_types::TenantId;
 use bowline_workflow::call::{ActionDefinition, Change};
 use serde_json::json;
@@ -83,29 +82,12 @@ impl NamedActionService {
         Ok(DefinitionRevision { action, is_changed, is_new })
     }
 
-    /// Converts a revision to its stored form. While any node still runs version 0.4.0, this is that
-    /// version's format.
-    pub(crate) async fn to_store(
-        &self,
-        action: &StoredAction,
-        by: String,
-    ) -> Result<StoredAction, StoreError> {
-        for feature in action.features() {
-            features::require(&self.engine, feature).await?;
-        }
-        match features::require(&self.engine, Feature::PREPARED_REQUESTS).await {
-            Ok(()) => {
-                let mut stored = concealed_view(action.clone());
-                // Storing an unchanged definition again does not count as a change, and appends no second
-                // event.
-                stored.change.get_or_insert_with(|| Change { by, at: self.now() });
-                Ok(stored)
-            }
-            Err(StoreError::UpgradeIncomplete(_)) if !action.definition.needs_prepared_requests() => {
-                Ok(action.clone())
-            }
-            Err(error) => Err(error),
-        }
+    /// Converts a revision to its stored form.
+    pub(crate) fn to_store(&self, action: &StoredAction, by: String) -> StoredAction {
+        let mut stored = concealed_view(action.clone());
+        // Storing an unchanged definition again does not count as a change, and appends no second event.
+        stored.change.get_or_insert_with(|| Change { by, at: self.now() });
+        stored
     }
 
     /// An action as an administrator sees it.

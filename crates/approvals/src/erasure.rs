@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bowline_causation::{CausationJournal, CausedBy, ErasedPayloadCopyRemover, NewJournalEvent, names};
 use bowline_runtime::async_trait;
-use bowline_store::features::{self, Feature};
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId};
 use bowline_ves::Hash;
@@ -49,7 +48,6 @@ impl ErasedPayloadCopyRemover for ApprovalEraser {
             return Ok(());
         }
         let Some(first) = self.first_step(tenant_id, id).await? else { return Ok(()) };
-        features::require(&self.engine(), Feature::APPROVAL_ERASURE).await?;
         // After a database restore, the steps in the archive may already be erased, so there may be no
         // instance.
         let instance = self.instance(tenant_id, id).await?;

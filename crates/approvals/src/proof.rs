@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bowline_http::schemas::{ProvenCommitment, SequencedEvent};
 use bowline_types::BatchId;
 pub use bowline_verify::approval::{
-    Anchored, Flaw, Pins, Proven, ProvenAction, Trusted, UNPROVEN, hash_of_document, verify, verify_with_pins,
+    Anchored, Flaw, Pins, Proven, ProvenAction, UNPROVEN, hash_of_document, verify,
 };
 use bowline_ves::{AgentPublicKey, Hash};
 use serde::{Deserialize, Serialize};
@@ -18,14 +18,14 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-pub use self::page::{page, page_with_pins};
+pub use self::page::page;
 
 /// An approval proof file.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ApprovalProof)]
 pub struct ApprovalProofDocument {
-    /// `bowline-approval-proof/1`, or `/2` or `/3` if the history needs a newer verifier.
+    /// `bowline-approval-proof/3`.
     pub format: String,
     /// The approval.
     pub approval_id: Uuid,

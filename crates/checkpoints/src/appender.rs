@@ -12,7 +12,6 @@ use bowline_projection::LeaderTask;
 use bowline_runtime::async_trait;
 use bowline_store::continuity::ContinuityEpoch;
 use bowline_store::continuity::epochs::{self, EpochStage};
-use bowline_store::features::{self, Feature};
 use bowline_store::{CommitmentOrigin, Lease, StoreError};
 use bowline_tlog::{Query, SignedCheckpoint, Statement};
 use bowline_types::StreamId;
@@ -88,7 +87,6 @@ impl<'l> CheckpointLogAppender<'l> {
             return Ok(AppendPassOutcome::Waiting);
         }
         if row.state.signed.is_none() {
-            features::require(&log.tables.engine, Feature::CHECKPOINT_LOG).await?;
             Box::pin(self.create_first_key(&mut row, loss.as_ref())).await?;
         }
         let unstated = loss.filter(|loss| Some(loss.id) != row.state.epoch);
@@ -262,7 +260,7 @@ impl<'l> CheckpointLogAppender<'l> {
     async fn store_problem(&self, error: Option<StoreError>) -> Result<(), StoreError> {
         let problem = match error {
             Some(StoreError::Internal(problem)) => Some(problem),
-            Some(error @ (StoreError::UpgradeIncomplete(_) | StoreError::Full(_))) => Some(error.to_string()),
+            Some(error @ StoreError::Full(_)) => Some(error.to_string()),
             Some(error) if error.retryable() => return Err(error),
             other => other.map(|error| error.to_string()),
         };

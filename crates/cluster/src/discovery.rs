@@ -25,11 +25,10 @@ use crate::node::LocalMember;
 use crate::settings::{DEFAULT_PORT, with_port};
 use crate::{
     AdmissionRejectionReason, ClusterError, ClusterEventLevel, ClusterSettings, ClusterStartMode, blocking,
-    lock, random_id,
+    lock,
 };
 
-/// The names of the discovery services. These are services rather than new request types, because version
-/// 0.3.0 closes the connection on an unknown request type.
+/// The names of the discovery services.
 pub(crate) const DESCRIPTION_SERVICE: &str = "description";
 pub(crate) const FILES_SERVICE: &str = "shared files";
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
@@ -43,21 +42,13 @@ struct SeedNodeStatus {
     is_waiting: bool,
 }
 
-/// The [`ClusterSettings::shared_files`] of a seed, by file name. A seed of version 0.3.0 has none.
+/// The [`ClusterSettings::shared_files`] of a seed, by file name.
 pub async fn fetch_shared_files(
     settings: &ClusterSettings,
     seeds: &[String],
 ) -> Result<BTreeMap<String, String>, ClusterError> {
     let tls = ClusterTlsContext::load(&settings.tls, &settings.name).map_err(ClusterError::Invalid)?;
-    let hello = HandshakeHello {
-        lane: ConnectionLane::Admission,
-        cluster_id: None,
-        id: 0,
-        start_id: random_id(),
-        to: None,
-        address: None,
-        port: 0,
-    };
+    let hello = HandshakeHello::anonymous(ConnectionLane::Admission);
     let start = Instant::now();
     for seed in seeds.iter().cycle() {
         let address = with_port(seed, DEFAULT_PORT).map_err(ClusterError::Invalid)?;
@@ -65,6 +56,7 @@ pub async fn fetch_shared_files(
             connector: tls.connector(),
             source: settings.bind.ip(),
             address,
+            storage_level: settings.storage_level,
             hello: hello.clone(),
         };
         let fetch = async {
@@ -75,7 +67,7 @@ pub async fn fetch_shared_files(
             Err(error) if error.is_transient() && start.elapsed() < settings.join_timeout => {
                 sleep(SEED_BACKOFF).await
             }
-            files => return files.map(Option::unwrap_or_default),
+            files => return files,
         }
     }
     Ok(BTreeMap::new())
@@ -114,7 +106,7 @@ impl LocalMember {
     ) -> Result<(), ClusterError> {
         let description =
             call_service::<SeedNodeStatus>(applicant, DESCRIPTION_SERVICE, Bytes::new()).await?;
-        description.map_or(Ok(()), |description| self.require_database(&description.database))
+        self.require_database(&description.database)
     }
 
     fn require_database(&self, theirs: &str) -> Result<(), ClusterError> {
@@ -130,7 +122,12 @@ impl LocalMember {
     /// Whether an empty node that was told to bootstrap finds a cluster at its seeds.
     pub(crate) async fn seeds_have_cluster(&self) -> bool {
         let seeds = join_all(self.settings.seeds.iter().map(|seed| self.describe_seed(seed))).await;
-        let has_member = seeds.into_iter().flatten().any(|seed| seed.is_none_or(|seed| seed.is_member));
+        // A seed of another storage level does not describe itself, and may be a member.
+        let has_member = seeds.into_iter().any(|seed| match seed {
+            Ok(seed) => seed.is_member,
+            Err(ClusterError::Refused(rejection)) => rejection.reason == AdmissionRejectionReason::Version,
+            Err(_) => false,
+        });
         has_member && self.require_empty().await.is_ok()
     }
 
@@ -142,7 +139,7 @@ impl LocalMember {
             let mut is_unanimous = true;
             for seed in self.settings.seeds.iter().skip(1) {
                 match self.describe_seed(seed).await {
-                    Ok(description) => is_unanimous &= description.is_some_and(|seed| seed.is_waiting),
+                    Ok(description) => is_unanimous &= description.is_waiting,
                     Err(error) if error.is_transient() => failure = Some(error),
                     Err(error) => return Err(error),
                 }
@@ -181,28 +178,22 @@ impl LocalMember {
         }
     }
 
-    async fn describe_seed(&self, seed: &str) -> Result<Option<SeedNodeStatus>, ClusterError> {
+    async fn describe_seed(&self, seed: &str) -> Result<SeedNodeStatus, ClusterError> {
         let address = with_port(seed, DEFAULT_PORT).map_err(ClusterError::Invalid)?;
         let connection = self.connect(&address, None, ConnectionLane::Admission).await?;
         call_service(&connection, DESCRIPTION_SERVICE, Bytes::new()).await
     }
 }
 
-/// Calls a discovery service on a peer. Returns `None` if the peer's release lacks the service.
+/// Calls a discovery service on a peer.
 async fn call_service<T: DeserializeOwned>(
     connection: &PeerConnection,
     service: &str,
     body: Bytes,
-) -> Result<Option<T>, ClusterError> {
-    match connection
-        .request(&ClusterRequest::Call { service: service.to_owned(), body }, REQUEST_TIME_MAX)
-        .await
-    {
-        Err(ClusterError::Refused(refusal)) if refusal.reason == AdmissionRejectionReason::MalformedFrame => {
-            Ok(None)
-        }
-        reply => serde_json::from_slice(&reply?.into_body()?).map_err(ClusterError::failed),
-    }
+) -> Result<T, ClusterError> {
+    let request = ClusterRequest::Call { service: service.to_owned(), body };
+    let reply = connection.request(&request, REQUEST_TIME_MAX).await?;
+    serde_json::from_slice(&reply.into_body()?).map_err(ClusterError::failed)
 }
 
 fn respond(value: &impl Serialize) -> PeerReply {

@@ -80,7 +80,8 @@ impl LocalMember {
             }
         };
         *lock(&self.engine) = Some(engine.clone());
-        let tasks: [BoxFuture<'static, ()>; 5] = [
+        let tasks: [BoxFuture<'static, ()>; 6] = [
+            Box::pin(self.clone().raise_level(engine.clone())),
             Box::pin(self.clone().maintain_session(engine.clone())),
             Box::pin(self.clone().send_proposals(engine.clone())),
             Box::pin(self.clone().expire_sessions(engine.clone())),

@@ -93,7 +93,7 @@ pub struct AdmissionRejection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdmissionRejectionReason {
-    /// The peer speaks another protocol version.
+    /// The peer has another storage level.
     Version,
     /// A certificate is not a node certificate from a trusted authority.
     UntrustedCertificate,

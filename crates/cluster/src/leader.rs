@@ -44,7 +44,6 @@ impl LocalMember {
                 LeaderRequest::Admit(applicant) => {
                     return Box::pin(self.add_member(&engine, applicant)).await;
                 }
-                LeaderRequest::RaiseLevel(level) => return Box::pin(self.raise_level(&engine, level)).await,
                 LeaderRequest::Remove(id) => Box::pin(self.remove_member(&engine, id)).await?,
                 LeaderRequest::Isolate(name) => Box::pin(self.isolate_member(&engine, name)).await?,
                 LeaderRequest::HandOver { from, to } => {

@@ -1,120 +1,86 @@
-//! The feature level of the log: the lowest level that a member needs in order to read every entry.
+//! Keeps members of different storage levels apart.
 //!
-//! The leader raises it only if every member reports support, and admits no node below it. Both happen under the lock for
-//! membership changes. An unreachable member reports nothing, because it may return with any release.
+//! A connection begins with the caller's level, and is rejected unless it equals the receiver's. Entries are
+//! therefore only replicated within one level. The log also records its level, so that a binary of a lower one
+//! cannot start on a member's files.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::engine::ConsensusEngine;
-use crate::net::client::PeerConnection;
-use crate::net::wire::{ClusterRequest, ClusterResponse, LeaderRequest, PeerReply};
+use crate::net::client::DialOptions;
+use crate::net::tls::ClusterTlsContext;
+use crate::net::wire::{ConnectionLane, HandshakeHello};
 use crate::node::LocalMember;
 use crate::replica::SharedReplicaState;
+use crate::settings::{DEFAULT_PORT, with_port};
+use crate::supervisor::TICK_INTERVAL;
 use crate::types::{AdminChange, ClusterCommand};
-use crate::{AdmissionRejectionReason, Cluster, ClusterError, random_id};
+use crate::{AdmissionRejectionReason, Cluster, ClusterError, ClusterSettings, random_id};
 
-/// The level of the first release with a cluster, and of a log that was never raised.
-pub const BASE_LEVEL: u32 = 2;
-/// This is a service rather than a new request type, because the first clustered release closes the
-/// connection on an unknown request type.
-pub(crate) const SERVICE: &str = "feature level";
-const REPORT_TIME_MAX: Duration = Duration::from_secs(3);
+/// Returns those of `addresses` at which a node of another storage level is running. It opens no file of the
+/// member other than its certificates.
+///
+/// # Errors
+/// The certificates are unusable, or an address is invalid.
+pub async fn find_other_levels(
+    settings: &ClusterSettings,
+    addresses: &[String],
+) -> Result<Vec<String>, ClusterError> {
+    let tls = ClusterTlsContext::load(&settings.tls, &settings.name).map_err(ClusterError::Invalid)?;
+    let mut dials = Vec::new();
+    for address in addresses {
+        dials.push(DialOptions {
+            connector: tls.connector(),
+            source: settings.bind.ip(),
+            address: with_port(address, DEFAULT_PORT).map_err(ClusterError::Invalid)?,
+            storage_level: settings.storage_level,
+            hello: HandshakeHello::anonymous(ConnectionLane::Direct),
+        });
+    }
+    let replies = join_all(dials.iter().map(|dial| Box::pin(dial.establish()))).await;
+    let rejected = dials.into_iter().zip(replies).filter(|(_, reply)| {
+        matches!(reply, Err(ClusterError::Refused(rejection)) if rejection.reason == AdmissionRejectionReason::Version)
+    });
+    Ok(rejected.map(|(dial, _)| dial.address).collect())
+}
 
 impl Cluster {
     /// The log's level in the local replica.
-    pub fn feature_level(&self) -> u32 {
-        self.node.replica.feature_level()
-    }
-
-    /// Each member's name, and the highest level that it supports if it reports one.
-    pub async fn member_levels(&self) -> Vec<(String, Option<u32>)> {
-        self.node.member_levels().boxed().await
-    }
-
-    /// Raises the log's level permanently, or fails with the name of a member that does not support it.
-    pub async fn raise_feature_level(&self, level: u32) -> Result<(), ClusterError> {
-        self.node.require_quorum()?;
-        // The leader checks again, but an older leader could not decode the request.
-        self.node.require_support(level).boxed().await?;
-        self.node.send_to_leader(LeaderRequest::RaiseLevel(level), REPORT_TIME_MAX * 3).boxed().await?;
-        self.barrier().await
+    pub fn storage_level(&self) -> u32 {
+        self.node.replica.storage_level.load(Ordering::Relaxed)
     }
 }
 
 impl LocalMember {
-    pub(crate) fn report_level(&self) -> PeerReply {
-        Ok(ClusterResponse::Index(self.settings.feature_level.into()))
-    }
-
-    pub(crate) async fn raise_level(self: &Arc<Self>, engine: &ConsensusEngine, level: u32) -> PeerReply {
-        let _changing = engine.begin_change().await?;
-        self.require_support(level).await?;
-        self.append_and_apply(
-            engine,
-            ClusterCommand::Change { request: random_id(), change: AdminChange::RaiseLevel(level) },
-        )
-        .await
-    }
-
-    pub(crate) async fn check_applicant_level(&self, applicant: &PeerConnection) -> Result<(), ClusterError> {
-        let level = self.replica.feature_level();
-        if level == BASE_LEVEL
-            || level_from_reply(applicant.request(&level_request(), REPORT_TIME_MAX).await) >= Some(level)
-        {
-            return Ok(());
+    /// Runs until the log has this member's level, and raises it when this member is the leader.
+    pub(crate) async fn raise_level(self: Arc<Self>, engine: Arc<ConsensusEngine>) {
+        let level = self.settings.storage_level;
+        while self.replica.storage_level.load(Ordering::Relaxed) < level {
+            if self.is_leader(&engine) {
+                let change = AdminChange::RaiseLevel(level);
+                // After a failure, this member or the next leader tries again.
+                let _ = self
+                    .append_and_apply(&engine, ClusterCommand::Change { request: random_id(), change })
+                    .await;
+            }
+            tokio::time::sleep(TICK_INTERVAL).await;
         }
-        Err(AdmissionRejectionReason::Version.into_error(format!(
-            "the cluster is at feature level {level}, which {} does not support; upgrade it before it joins",
-            applicant.name
-        )))
-    }
-
-    async fn require_support(self: &Arc<Self>, level: u32) -> Result<(), ClusterError> {
-        match self.member_levels().await.into_iter().find(|(_, supported)| *supported < Some(level)) {
-            Some((name, _)) => Err(ClusterError::Conflict(format!(
-                "{name} does not report support for feature level {level}"
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    async fn member_levels(self: &Arc<Self>) -> Vec<(String, Option<u32>)> {
-        let query_member = |name: String| async move {
-            let level = level_from_reply(self.request(&name, level_request(), REPORT_TIME_MAX).await);
-            (name, level)
-        };
-        join_all(self.replica.hosts().into_keys().map(query_member)).await
     }
 }
 
 impl SharedReplicaState {
-    fn feature_level(&self) -> u32 {
-        self.raised_level.load(Ordering::Relaxed).max(BASE_LEVEL)
-    }
-
     /// Fails, without reporting damage, if this node cannot read a state at that level.
-    pub(crate) fn check_level(&self, raised_level: u32) -> io::Result<()> {
-        if raised_level <= self.supported_level {
+    pub(crate) fn check_level(&self, level: u32) -> io::Result<()> {
+        if level <= self.supported_level {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "the cluster is at feature level {raised_level}, and this release supports level {}; upgrade this node",
+            "the cluster has storage level {level}, and this release has level {}; upgrade this node",
             self.supported_level
         )))
     }
-}
-
-fn level_request() -> ClusterRequest {
-    ClusterRequest::Call { service: SERVICE.to_owned(), body: Bytes::new() }
-}
-
-fn level_from_reply(reply: PeerReply) -> Option<u32> {
-    if let Ok(ClusterResponse::Index(level)) = reply { level.try_into().ok() } else { None }
 }

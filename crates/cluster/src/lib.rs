@@ -57,7 +57,7 @@ pub use discovery::fetch_shared_files;
 pub use error::{AdmissionRejection, AdmissionRejectionReason, CallError, ClusterError, OpenError};
 pub use events::{ClusterEvent, ClusterEventLevel};
 pub use identity::{MemberResetMode, SavedMemberSettings, reset_member, saved_member};
-pub use level::BASE_LEVEL;
+pub use level::find_other_levels;
 pub use machine::*;
 #[doc(hidden)]
 pub use net::wire::check_decoders;

@@ -121,7 +121,6 @@ impl LocalMember {
                 "the leader cannot connect to {name} ({error}); check the firewall and the advertised address"
             ))
         })?;
-        self.check_applicant_level(&connection).await?;
         self.check_applicant_database(&connection).await
     }
 

@@ -227,6 +227,7 @@ impl LocalMember {
             connector: self.tls.connector(),
             source: self.address.ip(),
             address: address.to_owned(),
+            storage_level: self.settings.storage_level,
             hello,
         }
     }

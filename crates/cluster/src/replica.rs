@@ -20,8 +20,8 @@ use crate::{RegistryEntry, lock};
 pub(crate) struct SharedReplicaState {
     pub(crate) applied: watch::Sender<u64>,
     pub(crate) time_micros: AtomicI64,
-    /// The log's feature level; 0 if it was never raised.
-    pub(crate) raised_level: AtomicU32,
+    /// The log's storage level; 0 if it has none recorded.
+    pub(crate) storage_level: AtomicU32,
     pub(crate) supported_level: u32,
     /// The current members or, while there is no state, the members that were last known.
     pub(crate) hosts: Mutex<MemberHostMap>,

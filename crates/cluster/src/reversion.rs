@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use bowline_runtime::{ErrorReasonCode, LOST_WRITES_MARKER};
+use bowline_runtime::ErrorReasonCode;
 
 use crate::codec::{corruption_error, seal, unseal};
 use crate::engine::ConsensusEngine;
@@ -22,8 +22,6 @@ use crate::node::LocalMember;
 use crate::types::{LogId, MemberId, Vote};
 use crate::{AdmissionRejectionReason, ClusterError, blocking, lock};
 
-/// This is a service rather than a new request type, because version 0.3.0 closes the connection on an
-/// unknown request type.
 pub(crate) const SERVICE: &str = "reversion";
 pub(crate) const COMMIT_FILE: &str = "committed";
 pub(crate) const REVERSION_REPORT_FILE: &str = "reversion";
@@ -35,8 +33,7 @@ const NOTICE_TIME_MAX: Duration = Duration::from_secs(3);
 /// correct.
 pub(crate) struct CommittedLogIdFile {
     file: File,
-    /// The member that wrote the mark. It is used to detect a stale file, because an earlier release leaves
-    /// the file behind when it replaces the log.
+    /// The member that wrote the mark. The mark of a previous member in this folder does not apply.
     member: MemberId,
     last: Mutex<Option<LogId>>,
 }
@@ -90,13 +87,11 @@ impl LocalMember {
         if vote.leader_id <= committed.leader_id || !ids.into_iter().any(|id| contradicts(committed, id)) {
             return Ok(());
         }
-        let explanation =
-            format!("a member returned to an older copy of its data; {} still has them", self.settings.name);
-        let problem = format!(
-            "{LOST_WRITES_MARKER} up to log index {}: {}",
-            committed.index,
-            ErrorReasonCode::LostWrites.with_message(&explanation)
-        );
+        let problem = ErrorReasonCode::LostWrites.with_message(&format!(
+            "the majority has lost acknowledged writes up to log index {}, because a member returned to an older copy \
+             of its data; {} still has them",
+            committed.index, self.settings.name
+        ));
         // The state is synced first, because a damaged member no longer syncs it.
         self.applier.run(|worker| worker.sync()).await.map_err(ClusterError::failed)?;
         self.record_reversion(problem.clone()).await?;
@@ -139,7 +134,7 @@ impl RaftPeerLink {
             .into_error(format!("{} must be rebuilt: {REVERTED}", self.name));
         let body = self.route.to.to_be_bytes().to_vec().into();
         let notice = ClusterRequest::Call { service: SERVICE.to_owned(), body };
-        // A member of version 0.3.0 cannot report its own damage.
+        // A member that misses the notice cannot report its own damage.
         if self.node.send(&self.node.peers.get_or_insert(&self.name), &notice, NOTICE_TIME_MAX).await.is_err()
         {
             self.node.replica.events.record_rejection(&self.name, &error);

@@ -47,8 +47,8 @@ pub struct ClusterSettings {
     pub tls: TlsFiles,
     /// The program's version, as reported to peers.
     pub version: String,
-    /// The highest feature level that the program supports.
-    pub feature_level: u32,
+    /// The program's storage level.
+    pub storage_level: u32,
     /// The capacity of the queue for writes accepted while this node is in a minority; 0 disables the queue.
     pub queued_writes_max: u64,
     /// The time between the leader's heartbeats.
@@ -109,7 +109,7 @@ impl ClusterSettings {
             gossip_interval: Duration::from_millis(200),
             tls,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            feature_level: crate::BASE_LEVEL,
+            storage_level: bowline_runtime::STORAGE_LEVEL,
             queued_writes_max: 100_000,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_millis(750),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::async_trait;
+use bowline_runtime::{STORAGE_LEVEL, async_trait};
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -64,17 +64,13 @@ pub async fn call_direct(
     let address =
         own.as_ref().or(member.peers.get(node)).ok_or_else(|| ClusterError::UnknownNode(node.to_owned()))?;
     let tls = ClusterTlsContext::load(&member.tls, &member.name).map_err(CallError::Unreachable)?;
-    let hello = HandshakeHello {
-        lane: ConnectionLane::Direct,
-        cluster_id: None,
-        id: 0,
-        start_id: 0,
-        to: Some(node.to_owned()),
-        address: None,
-        port: 0,
+    let dial = DialOptions {
+        connector: tls.connector(),
+        source: member.bind.ip(),
+        address: address.clone(),
+        storage_level: STORAGE_LEVEL,
+        hello: HandshakeHello { to: Some(node.to_owned()), ..HandshakeHello::anonymous(ConnectionLane::Direct) },
     };
-    let dial =
-        DialOptions { connector: tls.connector(), source: member.bind.ip(), address: address.clone(), hello };
     let connection = Box::pin(PeerConnection::open(dial, CancellationToken::new())).await?;
     let request = ClusterRequest::Call { service: service.to_owned(), body: request };
     Ok(connection.request(&request, time_max).await?.into_body()?)
@@ -82,6 +78,9 @@ pub async fn call_direct(
 
 #[async_trait]
 impl ClusterPortHandler for StandbyEndpoint {
+    fn storage_level(&self) -> u32 {
+        STORAGE_LEVEL
+    }
     fn admit(&self, caller: &AuthenticatedPeer) -> Result<u64, ClusterError> {
         if caller.hello.lane != ConnectionLane::Direct {
             return Err(ClusterError::Unreachable(format!("{} is stopped", self.member.name)));

@@ -49,7 +49,7 @@ pub(crate) fn launch(
     let _ = fs::remove_dir_all(settings.dir.join(STAGING));
     let replica = Arc::new(SharedReplicaState {
         hosts: Mutex::new(identity.hosts.clone()),
-        supported_level: settings.feature_level,
+        supported_level: settings.storage_level,
         ..SharedReplicaState::default()
     });
     let applier = ApplyThreadHandle::spawn(settings.name.clone(), machine, replica.clone())?;

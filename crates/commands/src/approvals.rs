@@ -216,7 +216,7 @@ fn with_advice(mut failure: CommandError) -> CommandError {
         Some("SIGNATURE_REQUIRED") => "specify your key file with --signing-key",
         Some("EXPORT_TOO_LARGE") => "narrow it with --since, --before, --workflow or --status",
         Some("PASSKEY_REQUIRED") => "open the request in the console, where your passkey can sign it",
-        Some("FORBIDDEN") if ErrorReasonCode::BoundToCall.matches_response(reason, &failure.cause) => {
+        Some("FORBIDDEN") if reason == Some(ErrorReasonCode::BoundToCall.code()) => {
             "the request belongs to a call: end that with `bowline calls cancel`, then call the action again with `bowline actions call` and a new --key"
         }
         Some("BUSY") => "try again",

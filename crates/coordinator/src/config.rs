@@ -155,7 +155,6 @@ impl Config {
         settings.log_bytes_max = self.log_mib_max.saturating_mul(1 << 20);
         settings.free_disk_bytes_min = self.free_disk_mib_min.saturating_mul(1 << 20);
         settings.queued_writes_max = self.queued_writes_max;
-        settings.feature_level = bowline_store::features::Release::CURRENT.level;
         settings.version = self.process.release.as_deref().unwrap_or(crate::releases::VERSION).to_owned();
     }
 }

@@ -19,7 +19,6 @@ mod files;
 mod healing;
 pub mod hosting;
 mod keys;
-mod level;
 mod member;
 mod metrics;
 mod model;
@@ -40,7 +39,7 @@ pub use config::{Config, ProcessInfo, UpgradeConfig};
 pub use error::Error;
 pub use event_log::MemberEventLogState;
 pub use member::{CoordinatorDependencies, NodeServices};
-pub use startup::{prepare, saved_member};
+pub use startup::{prepare, require_stopped_predecessors, saved_member};
 pub use subsystem::CoordinatorSubsystem;
 
 /// The name of this subsystem, and of its folder in the data folder.

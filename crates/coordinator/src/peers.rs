@@ -47,8 +47,6 @@ pub(crate) enum CoordinatorRequest {
     Probe,
     /// How many messages the node has queued and not yet replayed.
     QueuedWrites,
-    /// Record in the database that the log is about to have this feature level.
-    RecordLevel(u32),
     ReportEventLog,
     /// Apply the latest assignment of the event log.
     FollowEventLog,
@@ -144,7 +142,6 @@ impl PeerCallHandler for PeerService {
                 encode(Ok(()))
             }
             CoordinatorRequest::HoldReplay(is_held) => encode(member.hold_locally(is_held)),
-            CoordinatorRequest::RecordLevel(level) => encode(member.record_level(level).await),
             CoordinatorRequest::ReportEventLog => encode(member.report_event_log().await),
             CoordinatorRequest::FollowEventLog => {
                 member.cluster.barrier().await.map_err(|error| error.to_string())?;

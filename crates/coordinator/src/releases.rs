@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use bowline_runtime::STORAGE_LEVEL;
 use bowline_ves::{AgentPublicKey, Hash, SecretKey, Signature};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -163,7 +164,7 @@ impl CoordinatorMember {
         }
     }
 
-    /// Downloads a release, checks its signature, and checks that it runs on this machine.
+    /// Downloads a release, checks its signature, and checks that it runs on this machine and has its storage level.
     pub(crate) async fn stage_release(&self, version: &str) -> Result<()> {
         let version = parse_version(version)?;
         if version == installed_version(&self.data)? {
@@ -186,9 +187,17 @@ impl CoordinatorMember {
             .await
             .map_err(Error::failed)??;
         fs::set_permissions(&program, Permissions::from_mode(0o700))?;
-        check_program_runs(&program).await.map_err(|error| {
+        run_program(&program, &["--version"]).await.map_err(|error| {
             Error::invalid(format!("release {version} does not run on this machine: {error}"))
         })?;
+        // A release below level 5 lacks the command.
+        let level = run_program(&program, &["upgrade", "level"]).await.unwrap_or_default();
+        if level.trim() != STORAGE_LEVEL.to_string() {
+            return Err(Error::invalid(format!(
+                "release {version} does not have this cluster's storage level {STORAGE_LEVEL}, so it cannot be rolled out; \
+                 see docs/operations/upgrading.md"
+            )));
+        }
         fs::create_dir_all(folder.join(&version))?;
         fs::rename(program, program_file(&self.data, &version))?;
         File::open(folder.join(version))?.sync_all()?;
@@ -196,11 +205,16 @@ impl CoordinatorMember {
     }
 }
 
-async fn check_program_runs(program: &Path) -> Result<()> {
+/// Returns the standard output of a program that succeeds.
+async fn run_program(program: &Path, arguments: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(program);
-    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
-    let status = tokio::time::timeout(TRIAL_TIME_MAX, command.status()).await.map_err(Error::failed)??;
-    if status.success() { Ok(()) } else { Err(Error::failed(status)) }
+    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(TRIAL_TIME_MAX, command.output()).await.map_err(Error::failed)??;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(Error::failed(format!("{} {:.200}", output.status, message.trim())));
+    }
+    String::from_utf8(output.stdout).map_err(Error::failed)
 }
 
 fn verify(program: &Path, version: &str, keys: &[String]) -> Result<()> {

@@ -49,6 +49,23 @@ pub fn prepare(config: &Config, data: &Path, default_name: Option<&str>) -> Resu
     Ok(attempt().inspect_err(warn).ok())
 }
 
+/// Fails if `data` belongs to a member, and a peer or seed still runs a release of another storage level.
+///
+/// # Errors
+/// Also if the member's certificates or addresses are unusable, because the peers cannot be asked.
+pub async fn require_stopped_predecessors(config: &Config, data: &Path) -> Result<()> {
+    let Some(saved) = saved_member(data)? else { return Ok(()) };
+    let mut addresses: Vec<_> = saved.peers.values().chain(&config.seeds).cloned().collect();
+    addresses.sort();
+    addresses.dedup();
+    let settings = resolve(config, data, Some(saved), None)?;
+    let running = bowline_cluster::find_other_levels(&settings, &addresses).await?;
+    if running.is_empty() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("a release of another level still runs at {}", running.join(" and "))))
+}
+
 fn resolve(
     config: &Config,
     data: &Path,

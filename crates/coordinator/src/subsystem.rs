@@ -138,10 +138,6 @@ impl Subsystem for CoordinatorSubsystem {
         }
         member.workload.set_log_location(member.log_location());
         let _ = Box::pin(member.apply_event_log_assignment()).await;
-        bowline_store::features::attach_cluster(
-            &member.line.store.engine(),
-            Arc::<CoordinatorMember>::downgrade(&member),
-        );
         if let Ok(status) = member.status() {
             metrics::record(&status);
         }
@@ -190,12 +186,9 @@ fn start(member: Arc<CoordinatorMember>, tasks: &TaskSupervisor) {
     member.cluster.serve(peers::SERVICE, Arc::new(peers::PeerService(member.clone())));
     member.cluster.serve(backup::SERVICE, Arc::new(member.copies.clone()));
     member.cluster.serve(standby::SERVICE, Arc::new(standby::RunningMemberService));
-    let rounds: [(_, _, PeriodicWork); 8] = [
+    let rounds: [(_, _, PeriodicWork); 7] = [
         ("cluster event log", POLL_INTERVAL, |member| Box::pin(member.apply_event_log_assignment())),
         ("cluster database", SLOW_POLL_INTERVAL, |member| Box::pin(enforce_database_binding(member))),
-        ("cluster level", POLL_INTERVAL, |member| {
-            Box::pin(member.record_level(member.cluster.feature_level()))
-        }),
         ("cluster keys", POLL_INTERVAL, |member| Box::pin(sync_shared_state(member))),
         ("cluster plan", POLL_INTERVAL, |member| Box::pin(member.advance_plan())),
         ("cluster step", POLL_INTERVAL, |member| Box::pin(member.run_own_plan_step())),

@@ -7,7 +7,6 @@ mod action;
 mod declared;
 mod destination;
 mod endpoint;
-mod features;
 pub(crate) mod job_input;
 mod mcp_tools;
 mod named;

@@ -20,7 +20,7 @@ pub use crate::routes::health::ProcessStatus;
 pub use crate::routes::node_keys::{NodeKeyRotation, NodeKeyState, NodeKeys};
 pub use crate::routes::rewinds::{LogEpoch, LostEvents, RewindStatus};
 pub use crate::routes::schemas::{PayloadValidationResponse, SchemaList, ValidateError};
-pub use crate::routes::upgrade::{RollbackTarget, UpgradeNode, UpgradeStatus};
+pub use crate::routes::upgrade::{UpgradeNode, UpgradeStatus};
 
 /// One version of an event type's schema.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

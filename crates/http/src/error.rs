@@ -156,13 +156,6 @@ impl From<StoreError> for ApiError {
             StoreError::ArchiveUnavailable(_) => {
                 "this request needs archived events, and the archive is unreachable, damaged or ahead of a restored database; repeat it later"
             }
-            StoreError::UpgradeIncomplete(incomplete) => {
-                let nodes: Vec<_> = incomplete.nodes.iter().map(|node| &node.name).collect();
-                return Self::new(code, incomplete.to_string()).without_retry_after().with_details(json!({
-                    "reason": "upgrade_incomplete", "feature": incomplete.feature.name, "nodes": nodes,
-                    "fix": "upgrade these nodes and start any unreachable member, then repeat the request; see `bowline upgrade status`",
-                }));
-            }
             StoreError::Rewound => {
                 let message =
                     "the database has lost acknowledged data, so the node has halted; nothing was done";

@@ -91,4 +91,4 @@ pub use tls::TlsConfig;
 pub use utoipa::openapi::HttpMethod;
 pub use waiting::{LongPollLimit, LongPollPermit};
 pub use work_permits::{LongWorkKind, LongWorkPermit};
-pub use write_check::{QuotaDemand, WriteCheck, check_features};
+pub use write_check::{QuotaDemand, WriteCheck};

@@ -2,8 +2,6 @@
 //!
 //! Such a route reports quotas instead of enforcing them, because only the client knows which other writes precede this one.
 
-use bowline_store::features::{self, Feature, Release};
-use bowline_store::{Engine, StoreError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -53,29 +51,6 @@ impl QuotaDemand {
     }
 }
 
-/// Like [`features::require`], but records nothing, so a rollback remains possible.
-///
-/// # Errors
-/// [`StoreError::UpgradeIncomplete`] if a node would misread one of the features.
-pub async fn check_features(engine: &Engine, wanted: &[Feature]) -> Result<(), StoreError> {
-    for &feature in wanted {
-        if let Some(log) = features::cluster(engine).filter(|log| log.level() < feature.level()) {
-            features::require_support(feature, log.members().await, Release::OLDEST.level)?;
-        }
-        if let Engine::Postgres(store) = engine {
-            let usage = features::usage(store).await?;
-            if usage.features.get(feature.name) < Some(&feature.level()) {
-                let assumed_level = usage.features.get(Feature::UNRECORDED.name).copied();
-                features::require_support(
-                    feature,
-                    usage.nodes,
-                    assumed_level.unwrap_or(Release::OLDEST.level),
-                )?;
-            }
-        }
-    }
-    Ok(())
-}
 
 fn to_i64(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)

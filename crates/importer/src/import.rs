@@ -10,7 +10,6 @@ use std::sync::Arc;
 use bowline_causation::{AutomationRegistry, CausationJournal, NewJournalEvent, names, restores};
 use bowline_line::EventLogHandle;
 use bowline_node::Config;
-use bowline_store::features::{self, Feature};
 use bowline_store::{StoreError, shared_records};
 use bowline_types::{StreamId, TenantId, Timestamp};
 use bowline_ves::{SecretKey, SequencerSigner};
@@ -41,7 +40,6 @@ impl<'a> ImportRun<'a> {
         progress: &'a dyn ImportProgress,
     ) -> Result<Self, ImportError> {
         let line = automation.journal().line().clone();
-        features::require(&line.store.engine(), Feature::IMPORTED_HISTORY).await?;
         Ok(Self {
             config,
             options,
@@ -62,9 +60,7 @@ impl<'a> ImportRun<'a> {
         let public_key = key.public().to_bytes();
         let record =
             self.line.store.register_sequencer_key(sequencer_id, public_key, self.line.clock.now()).await?;
-        let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
-        let shares_attestations = self.config.line.attestation_version > 2;
-        Ok(Arc::new(if shares_attestations { signer } else { signer.with_individual_attestations() }))
+        Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
     }
 
     /// Returns the time of the most recent restore that covers `stream`. Events written to the stream now

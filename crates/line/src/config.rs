@@ -26,8 +26,6 @@ pub struct Config {
     /// The percentage of writer time given to tenants with large requests while other tenants' small appends use a quarter of it.
     /// Higher values raise the p99 latency of those appends.
     pub bulky_share_percent: u32,
-    /// The newest attestation version in new receipts: 3, or 2 for verifiers that support only version 2. Version 2 costs one more signature per event.
-    pub attestation_version: u32,
     /// Whether clients' new events must use signing version 2, which also signs `command_id` and `base_version`. Replays of stored
     /// events still get their receipts.
     pub require_signed_execution_controls: bool,
@@ -48,7 +46,6 @@ impl Default for Config {
             agent_key_grace_secs: 300,
             agent_keys_cached_max: 4_096,
             bulky_share_percent: 5,
-            attestation_version: 3,
             require_signed_execution_controls: false,
             security_profile: SecurityProfile::Legacy,
             dead_letters: DeadLetterConfig::default(),

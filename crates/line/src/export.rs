@@ -1,7 +1,6 @@
 //! Writes a range of a stream as an export, one page at a time, for the gateway and the archive.
 //!
-//! The header has the lowest format version that the range is known to allow, so that older verifiers can read the file. If an
-//! erasure then needs a version or a key that the header lacks, the export fails and can be repeated.
+//! If an erasure during the export is signed with a key that the header lacks, the export fails and can be repeated.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -10,10 +9,10 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bowline_store::{
-    AgentKeyIdentifier, ReadQuery, StoreError, StoredEvent, archive, erasures, key_bundles, key_successions,
+    AgentKeyIdentifier, ReadQuery, StoreError, StoredEvent, key_bundles, key_successions,
 };
 use bowline_tlog::Evidence;
-use bowline_types::{AgentId, StreamId, public_tenant};
+use bowline_types::{AgentId, StreamId};
 use bowline_ves::erasure::{self, ErasureError};
 use bowline_ves::{
     AgentPublicKey, Envelope, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord, SequencerSigner,
@@ -31,7 +30,7 @@ pub struct StreamExport {
     line: EventLogHandle,
     /// The signer of receipts. It is fixed for the whole file, because the header cannot list a later key.
     signer: Arc<SequencerSigner>,
-    /// The keys that may have signed erasures in this file. Empty before format version 3.
+    /// The keys that may have signed erasures in this file.
     erasure_keys: Vec<AgentPublicKey>,
     stream: StreamId,
     /// The sequence number of the first event of the next chunk.
@@ -128,31 +127,13 @@ impl StreamExport {
         let header =
             ExportHeader { stream, sequence_start: next, sequence_end: end, exported_at, sequencer_keys };
         let successions = key_successions::list(&engine).await?;
-        // Assume that an archived range has erasures: a restored database may lack some, and only reading
-        // every archive file would reveal them.
-        let may_have_erasures = stream.tenant_id != public_tenant()
-            && (next <= archive::stream(&engine, stream).await?.archived_through
-                || erasures::any_erased(&engine, stream, next..=end).await?);
-        let is_hybrid = key_bundles::has_signatures(&engine, stream).await?;
         let last_erasure = checkpoint.as_ref().and_then(|checkpoint| checkpoint.last_erasure);
         let later_erasures =
             last_erasure.map(|last| RangeErasureEventReader::new(stream, range.clone(), last));
         let chain = CommitmentChainReader::open(Arc::clone(&line.store), stream, range).await?;
-        let mut erasure_keys = Vec::new();
-        let writer = if may_have_erasures || !successions.is_empty() || checkpoint.is_some() {
-            erasure_keys.extend(header.sequencer_keys.iter().map(|key| key.public_key));
-            match checkpoint.as_ref().map(|checkpoint| serde_json::json!(checkpoint.evidence).to_string()) {
-                Some(json) if later_erasures.is_some() => {
-                    ExportWriter::new_v5(sink.clone(), &header, &successions, &json)
-                }
-                Some(json) => ExportWriter::new_v4(sink.clone(), &header, &successions, &json),
-                None => ExportWriter::new_v3(sink.clone(), &header, &successions),
-            }
-        } else if is_hybrid {
-            ExportWriter::new_hybrid(sink.clone(), &header)
-        } else {
-            ExportWriter::new(sink.clone(), &header)
-        };
+        let erasure_keys = header.sequencer_keys.iter().map(|key| key.public_key).collect();
+        let evidence = checkpoint.as_ref().map(|checkpoint| serde_json::json!(checkpoint.evidence).to_string());
+        let writer = ExportWriter::new(sink.clone(), &header, &successions, evidence.as_deref());
         let writer = Some(writer.map_err(ExportWriteFailure::from)?);
         let known_keys = HashSet::new();
         let checkpoint = checkpoint.map(|checkpoint| (checkpoint.log, checkpoint.evidence.note.head().size));
@@ -182,7 +163,7 @@ impl StreamExport {
             Box::pin(self.write_erasure_proofs(&mut writer)).await?;
         }
         if self.next > self.end && self.later_erasures.is_none() {
-            writer.finish_signed(self.head, &self.signer.key).map_err(ExportWriteFailure::from)?;
+            writer.finish(self.head, &self.signer.key).map_err(ExportWriteFailure::from)?;
         } else {
             self.writer = Some(writer);
         }
@@ -215,7 +196,7 @@ impl StreamExport {
             if let Some(record) = records.get(event) {
                 writer.erasure(&self.verified_erasure(record, event)?)?;
             }
-            writer.event_with(&event.envelope, &receipt, signatures.get(&event.signing_hash))?;
+            writer.event(&event.envelope, &receipt, signatures.get(&event.signing_hash))?;
             while let Some(commitment) = self.chain.next_after_event(number).await? {
                 writer.commitment(&commitment)?;
                 if let Some((log, size)) = &self.checkpoint {
@@ -280,7 +261,7 @@ impl StreamExport {
             true => key_bundles::ml_dsa_key(&self.line.store.engine(), name).await?,
             false => None,
         };
-        writer.exported_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key })?;
+        writer.agent_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key })?;
         Ok(())
     }
 }

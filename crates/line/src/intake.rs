@@ -176,7 +176,6 @@ impl EventIntake {
             places.iter().zip(&verified).filter_map(version_conflict_candidate).collect();
         let mut heads = HashMap::new();
         if !verified.is_empty() {
-            self.verifier.require_formats(&verified).await?;
             self.verifier.store_signatures(&verified, origin).await?;
             let report = self.appender.append(VerifiedBatch { events: verified, keys_epoch }).await?;
             heads = report.heads;

@@ -77,9 +77,6 @@ pub struct EventLogComponents {
     pub checkpoints: crate::CheckpointLogHandle,
     /// The store, for operations that do not involve ordering: keys, cursors and health.
     pub store: Arc<dyn LineStore>,
-    /// The sequencer's identity and key at startup.
-    #[deprecated(note = "this does not follow key rotations; use `current_signer`")]
-    pub signer: Arc<SequencerSigner>,
     /// The signer in use.
     pub shared_signer: SharedSigner,
     /// The generations of the secrets key, for subsystems that store secrets.
@@ -157,7 +154,6 @@ impl EventLogService {
             appender.clone(),
             intake.clone(),
         );
-        #[allow(deprecated, reason = "the released field is still filled")]
         let components = EventLogComponents {
             node_events: Arc::new(node_events),
             verifier,
@@ -173,7 +169,6 @@ impl EventLogService {
             commitments,
             checkpoints: crate::CheckpointLogHandle::default(),
             store,
-            signer: signer.current(),
             shared_signer: signer,
             secrets_keys: SecretsKeys::default(),
             clock,

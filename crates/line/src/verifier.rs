@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, FairSemaphore, RecentTenants};
 use bowline_store::StoreError;
-use bowline_store::features::{self, Feature};
 use bowline_store::key_bundles::{self, MlDsaSignatureRecord, MlDsaSignatures};
 use bowline_types::{TenantId, Timestamp};
-use bowline_ves::{EncryptedPayload, Payload};
 use bowline_ves::{
     Envelope, KeyObjection, MlDsaSignature, Rejected, Rejection, VerifiedEvent, event_signing_hash,
     verify_all,
@@ -219,20 +217,6 @@ impl EventVerifier {
         Ok(BatchVerification { results, keys_epoch })
     }
 
-    /// Fails if one of the events uses a format that another running node cannot verify.
-    ///
-    /// # Errors
-    /// Such a node is running, or the store failed.
-    pub async fn require_formats(&self, events: &[VerifiedEvent]) -> Result<(), StoreError> {
-        let is_extended = |envelope: &Envelope| {
-            envelope.signs_controls()
-                || matches!(&envelope.payload, Payload::Encrypted(text) if EncryptedPayload::parse(text).is_err())
-        };
-        if events.iter().any(|event| is_extended(&event.envelope)) {
-            features::require(&self.keys.store.engine(), Feature::EVENT_FORMATS).await?;
-        }
-        Ok(())
-    }
 
     /// Stores the ML-DSA signatures of verified events. This precedes the append, so no stored event lacks its signature.
     pub(crate) async fn store_signatures(

@@ -76,6 +76,8 @@ struct SequencerFile {
 impl DataFolder {
     /// The command line's default organization and store. It is not a secret, but is backed up with the key files.
     pub const CLI_DEFAULTS_FILE: &str = "cli.json";
+    /// The folder for the backup before an upgrade, unless the settings name a destination.
+    pub const UPGRADE_BACKUPS_FOLDER: &str = "pre-upgrade";
 
     /// Returns the names of all files that hold secrets, including those of subsystems that this build omits.
     pub fn key_files() -> impl Iterator<Item = &'static str> {

@@ -27,6 +27,7 @@ mod store;
 mod store_metrics;
 mod subsystem_list;
 mod traces;
+mod upgrade;
 
 pub use archive::open_archive;
 pub use audit::{
@@ -57,3 +58,4 @@ pub use store::{StoreOpenError, open_store};
 pub use subsystem_list::{
     NetworkOverrides, default_subsystems, openapi_json, schema, schema_of, subsystems_with_network,
 };
+pub use upgrade::{UpgradeNoticeCallback, open_and_upgrade_store};

@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_runtime::STORAGE_LEVEL;
 use bowline_store::{
     AppliedMigration, LineStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore, StoreError,
+    storage_level,
 };
 
 use crate::config::StoreConfig;
@@ -26,7 +28,31 @@ pub struct StoreOpenError {
     pub remedy: Option<String>,
 }
 
+/// The migrations that opening a store may apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MigrationScope {
+    None,
+    /// Those that create a store or keep its storage level.
+    SameLevel,
+    AnyLevel,
+}
+
+impl MigrationScope {
+    /// Whether this is the error of a store that lacks migrations which may be applied.
+    fn resolves(self, cause: &StoreError) -> bool {
+        let StoreError::NeedsMigration { found, .. } = *cause else { return false };
+        match self {
+            Self::None => false,
+            Self::SameLevel => found == 0 || storage_level::of_schema(found) == STORAGE_LEVEL,
+            Self::AnyLevel => true,
+        }
+    }
+}
+
 impl StoreOpenError {
+    pub(crate) fn new(config: &StoreConfig, cause: StoreError) -> Self {
+        Self { engine: if config.url.is_some() { POSTGRES } else { SQLITE }, cause, remedy: None }
+    }
     fn postgres(cause: StoreError) -> Self {
         Self { engine: POSTGRES, cause, remedy: None }
     }
@@ -42,7 +68,7 @@ const SQLITE: &str = "SQLite";
 const POSTGRES: &str = "PostgreSQL";
 
 /// Opens PostgreSQL if a URL is configured, and the embedded database otherwise. Also returns the migrations
-/// that were applied.
+/// that were applied. It never raises the storage level; [`crate::open_and_upgrade_store`] does.
 ///
 /// # Errors
 /// The store remained unavailable, or its schema is incompatible.
@@ -51,19 +77,16 @@ pub async fn open_store(
     database: PathBuf,
     migrate: bool,
 ) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
+    open_with_scope(config, database, if migrate { MigrationScope::SameLevel } else { MigrationScope::None }).await
+}
+
+pub(crate) async fn open_with_scope(
+    config: &StoreConfig,
+    database: PathBuf,
+    scope: MigrationScope,
+) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
     let Some(url) = &config.url else {
-        if !database.exists() {
-            reject_unmet_settings(config, SQLITE)?;
-        }
-        let sqlite = SqliteConfig {
-            readers: config.readers,
-            migrate,
-            schema: schema(),
-            ..SqliteConfig::new(database)
-        };
-        let opened = SqliteStore::open(sqlite).await;
-        let (store, applied) =
-            opened.map_err(|cause| StoreOpenError { engine: SQLITE, cause, remedy: None })?;
+        let (store, applied) = open_sqlite(config, database, scope).await?;
         return Ok((Arc::new(store), applied));
     };
     let postgres = PostgresConfig {
@@ -73,29 +96,58 @@ pub async fn open_store(
         statement_ms_max: config.statement_ms_max,
         lock_ms_max: config.lock_ms_max,
         application_name: config.application_name.clone().unwrap_or_else(|| "bowline".to_owned()),
-        migrate,
+        migrate: false,
         schema: schema(),
     };
+    let (store, applied) = retry_until_available(config, || open_postgres(config, &postgres, scope)).await?;
+    Ok((Arc::new(store), applied))
+}
+
+/// Repeats a step of the startup while the database is unavailable, as often as the settings allow.
+pub(crate) async fn retry_until_available<T, F: Future<Output = Result<T, StoreOpenError>>>(
+    config: &StoreConfig,
+    step: impl Fn() -> F,
+) -> Result<T, StoreOpenError> {
     let mut attempt = 1;
     loop {
-        match open_postgres(config, &postgres).await {
-            Ok((store, applied)) => return Ok((Arc::new(store), applied)),
+        match step().await {
             Err(error) if error.cause.retryable() && attempt < config.startup_tries_max => {
                 tracing::warn!(component = "node", cause = %error.cause, attempt, "Database not ready, waiting");
                 tokio::time::sleep(Duration::from_secs(config.startup_retry_secs)).await;
             }
-            Err(error) => return Err(error),
+            result => return result,
         }
         attempt += 1;
     }
 }
 
+async fn open_sqlite(
+    config: &StoreConfig,
+    database: PathBuf,
+    scope: MigrationScope,
+) -> Result<(SqliteStore, Vec<AppliedMigration>), StoreOpenError> {
+    let is_new = !database.exists();
+    if is_new {
+        reject_unmet_settings(config, SQLITE)?;
+    }
+    // The first attempt on an existing file changes nothing, and shows its storage level.
+    let migrate = is_new && scope != MigrationScope::None;
+    let sqlite =
+        SqliteConfig { readers: config.readers, migrate, schema: schema(), ..SqliteConfig::new(database) };
+    let opened = match SqliteStore::open(sqlite.clone()).await {
+        Err(cause) if scope.resolves(&cause) => SqliteStore::open(SqliteConfig { migrate: true, ..sqlite }).await,
+        opened => opened,
+    };
+    opened.map_err(|cause| StoreOpenError::new(config, cause))
+}
+
 async fn open_postgres(
     config: &StoreConfig,
     postgres: &PostgresConfig,
+    scope: MigrationScope,
 ) -> Result<(PostgresStore, Vec<AppliedMigration>), StoreOpenError> {
     // The first attempt changes nothing, and shows whether the database has a store.
-    let cause = match PostgresStore::open(PostgresConfig { migrate: false, ..postgres.clone() }).await {
+    let cause = match PostgresStore::open(postgres.clone()).await {
         Ok(opened) => return Ok(opened),
         Err(cause) => cause,
     };
@@ -114,8 +166,9 @@ async fn open_postgres(
     if is_new {
         reject_unmet_settings(config, POSTGRES)?;
     }
-    if postgres.migrate && matches!(cause, StoreError::NeedsMigration { .. }) {
-        return PostgresStore::open(postgres.clone()).await.map_err(StoreOpenError::postgres);
+    if scope.resolves(&cause) {
+        let migrating = PostgresConfig { migrate: true, ..postgres.clone() };
+        return PostgresStore::open(migrating).await.map_err(StoreOpenError::postgres);
     }
     Err(StoreOpenError::postgres(cause))
 }

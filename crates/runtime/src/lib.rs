@@ -57,7 +57,7 @@ pub use planted_defect::PlantedDefect;
 pub use quota::{Quota, QuotaPermit, fits_share};
 pub use rate_limit::{RateLimit, Throttle};
 pub use readings::{HistogramSnapshot, MetricSample, MetricsSnapshot};
-pub use reason::{ErrorReasonCode, FAILED_CALL_MARKER, LOST_WRITES_MARKER, RETRACTED_JOB_MARKER};
+pub use reason::{ErrorReasonCode, FAILED_CALL_MARKER, RETRACTED_JOB_MARKER};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use rotating_key::{KeyGenerations, RotatingKey, SecretsKeys};
@@ -69,3 +69,7 @@ pub use spawn::{BlockingTask, compute, spawn, spawn_blocking};
 pub use tasks::{ShutdownSignal, TaskError, TaskSupervisor};
 pub use telemetry::{LogFormat, MetricsHandle, TelemetryError, install_logs, install_metrics};
 pub use traces::TraceContext;
+
+/// The meaning that this build gives to stored data. Builds of one level run side by side and replace each
+/// other. A change that another build would misread raises it; see `docs/development/releasing.md`.
+pub const STORAGE_LEVEL: u32 = 5;

@@ -115,9 +115,6 @@ impl CompiledSchemaDocument {
         Ok(Self { validator, expanded_size: extent, patterns: found, bytes })
     }
 
-    pub(crate) fn has_large_patterns(&self) -> bool {
-        self.patterns.has_large()
-    }
 
     /// Returns an upper bound on the steps needed to match `bytes` bytes against the schema's patterns.
     pub(crate) fn pattern_steps_bound(&self, bytes: usize) -> u64 {

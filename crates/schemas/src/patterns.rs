@@ -126,10 +126,6 @@ impl SchemaPatterns {
         Ok(())
     }
 
-    /// Returns whether any pattern is too large for a DFA.
-    pub(crate) fn has_large(&self) -> bool {
-        self.large_bytes > 0
-    }
 
     /// Returns the reason, if any, why a schema with these patterns cannot be registered.
     pub(crate) fn registration_problem(&self) -> Option<String> {

@@ -10,10 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, MemoryBudget, MemoryPermit};
-use bowline_store::features::Feature;
 use bowline_store::{
     ChangeKind, InsertSchemaOutcome, LineStore, SchemaCompatibility, SchemaFilter, SchemaRecord,
-    SchemaStatus, StoreError, TenantSchemaQuota, features,
+    SchemaStatus, StoreError, TenantSchemaQuota,
 };
 use bowline_types::{SchemaId, TenantId, json_tree_bytes, json_value};
 use metrics::counter;
@@ -208,15 +207,12 @@ impl SchemaRegistry {
     /// # Errors
     /// See [`SchemaRegistrationError`]. Nothing is changed on failure, unless the store error says otherwise.
     pub async fn register(&self, new: NewSchema) -> Result<SchemaRegistration, SchemaRegistrationError> {
-        let (value, has_large_patterns) = self.compile(&new).await?;
+        let value = self.compile(&new).await?;
         for _ in 0..ATTEMPTS_MAX {
             let record = match self.next_version(&new, &value).await? {
                 SchemaRegistration::Created(record) => record,
                 unchanged @ SchemaRegistration::Unchanged(_) => return Ok(unchanged),
             };
-            if has_large_patterns {
-                features::require(&self.store.engine(), Feature::LARGE_PATTERNS).await?;
-            }
             let Config { schemas_per_tenant_max, tenant_bytes_max, .. } = self.config;
             let quota =
                 TenantSchemaQuota { schemas_max: schemas_per_tenant_max as u64, bytes_max: tenant_bytes_max };
@@ -237,17 +233,16 @@ impl SchemaRegistry {
         Err(SchemaRegistrationError::Overtaken)
     }
 
-    /// Validates a registration, apart from quotas. Returns the gated features that it uses, or `None` if it changes nothing.
+    /// Validates a registration, apart from quotas. Returns whether it would create a version.
     ///
     /// # Errors
     /// See [`SchemaRegistrationError`].
     pub async fn check_registration(
         &self,
         new: &NewSchema,
-    ) -> Result<Option<Vec<Feature>>, SchemaRegistrationError> {
-        let (value, has_large_patterns) = self.compile(new).await?;
-        let is_new = matches!(self.next_version(new, &value).await?, SchemaRegistration::Created(_));
-        Ok(is_new.then(|| Vec::from_iter(has_large_patterns.then_some(Feature::LARGE_PATTERNS))))
+    ) -> Result<bool, SchemaRegistrationError> {
+        let value = self.compile(new).await?;
+        Ok(matches!(self.next_version(new, &value).await?, SchemaRegistration::Created(_)))
     }
 
     /// Returns the number of a tenant's schemas and their total size in bytes.
@@ -384,15 +379,15 @@ impl SchemaRegistry {
         Ok(rule)
     }
 
-    /// Compiles a new schema, and returns its parsed JSON and whether it has large patterns.
-    async fn compile(&self, new: &NewSchema) -> Result<(serde_json::Value, bool), SchemaRegistrationError> {
+    /// Compiles a new schema, and returns its parsed JSON.
+    async fn compile(&self, new: &NewSchema) -> Result<serde_json::Value, SchemaRegistrationError> {
         self.check(new)?;
         let text = new.schema_json.clone();
         let compiled = bowline_runtime::compute(move || CompiledSchemaDocument::compile(&text)).await;
-        let (document, value) = compiled
+        let (_, value) = compiled
             .map_err(|e| StoreError::Internal(e.to_string()))?
             .map_err(SchemaRegistrationError::Unusable)?;
-        Ok((value, document.has_large_patterns()))
+        Ok(value)
     }
 
     /// Returns the version that a registration would store, or the current version if it is identical.

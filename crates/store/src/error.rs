@@ -24,10 +24,6 @@ pub enum StoreError {
     /// The database has lost acknowledged data, and this process does not use it until that is resolved.
     #[error("the database has lost acknowledged data; see `bowline rewind status`")]
     Rewound,
-    /// The call needs a feature whose data another node would misread. The same call succeeds once that
-    /// node is upgraded.
-    #[error("{0}")]
-    UpgradeIncomplete(Box<crate::features::UpgradeIncompleteError>),
     /// The connection's server does not accept writes, because it became a standby after a failover or was
     /// made read-only on purpose. Nothing was done, and a new connection may reach another server.
     #[error("the database is not accepting writes: {0}")]
@@ -109,7 +105,6 @@ impl StoreError {
             | Self::BreakerOpen
             | Self::SchemaChanged
             | Self::Rewound
-            | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::LeaseLost(_)
             | Self::SourceMoved(_)
@@ -131,7 +126,6 @@ impl StoreError {
             | Self::BreakerOpen
             | Self::SchemaChanged
             | Self::Rewound
-            | Self::UpgradeIncomplete(_)
             | Self::ReadOnly(_)
             | Self::OutcomeUnknown(_)
             | Self::Full(_)

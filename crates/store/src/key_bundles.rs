@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, HashMap};
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::{Hash, MlDsaPublicKey, MlDsaSignature};
 
-use crate::features::{self, Feature};
 use crate::keys::agents;
 use crate::migrations::HYBRID_SINCE;
 use crate::sql::{SqlRow, Statement, by_engine, decode, dialects, sql};
@@ -68,7 +67,6 @@ pub async fn insert_hybrid_key(
     key: AgentKeyRecord,
     ml_dsa: MlDsaPublicKey,
 ) -> Result<bool, StoreError> {
-    features::require(engine, Feature::HYBRID_KEYS).await?;
     let mark =
         "UPDATE agent_keys SET key_algorithm = 5 WHERE tenant_id = $1 AND agent_id = $2 AND key_id = $3";
     let insert = "INSERT INTO agent_key_bundles (tenant_id, agent_id, key_type, key_id, public_key) VALUES ($1, $2, 1, $3, $4)
@@ -170,11 +168,6 @@ pub async fn insert_signatures(
     insert.change(engine).await.map(drop)
 }
 
-/// Whether the stream may contain hybrid events.
-pub async fn has_signatures(engine: &Engine, stream: StreamId) -> Result<bool, StoreError> {
-    let select = sql("SELECT 1 FROM ml_dsa_signatures WHERE tenant_id = $1 AND store_id = $2 LIMIT 1");
-    Ok(select.bind_stream(stream).read_one(engine).await?.is_some())
-}
 
 /// Returns the ML-DSA signatures of the hybrid events among `events`, which all belong to one stream. If
 /// there are no hybrid events, the database is not queried.

@@ -123,7 +123,6 @@ pub mod archive;
 pub mod continuity;
 pub mod entities;
 pub mod erasures;
-pub mod features;
 pub mod history;
 pub mod key_bundles;
 pub mod key_rotations;
@@ -131,6 +130,7 @@ pub mod key_successions;
 pub mod policies;
 pub mod sealed_columns;
 pub mod sql;
+pub mod storage_level;
 pub mod tables;
 
 /// The maximum number of agent policies, agent cursors and encryption keys per tenant, each counted

@@ -50,7 +50,6 @@ pub(crate) fn count_error(error: crate::StoreError) -> crate::StoreError {
         | crate::StoreError::BreakerOpen
         | crate::StoreError::SchemaChanged
         | crate::StoreError::Rewound
-        | crate::StoreError::UpgradeIncomplete(_)
         | crate::StoreError::ReadOnly(_) => "unavailable",
         crate::StoreError::OutcomeUnknown(_) => "outcome_unknown",
         crate::StoreError::Full(_) => "full",

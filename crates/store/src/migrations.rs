@@ -10,7 +10,7 @@
 //!
 //! The exception to that rejection is a migration whose name ends in `_min_N`: every binary that knows schema
 //! version N can still use the database. The name is stored with the migration, so an older binary can read
-//! it. See `docs/operations/upgrading.md`.
+//! it. A migration without that suffix raises the [storage level](crate::storage_level).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,6 +106,7 @@ const EVENT_LOG_MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         90 "0090_continuity_min_75",
         91 "0091_checkpoint_log_min_75",
         92 "0092_feature_level_4_min_75",
+        96 "0096_storage_level_5",
     ],
 };
 

@@ -6,7 +6,6 @@
 use bowline_types::{AgentId, TenantId};
 use serde::{Deserialize, Serialize};
 
-use crate::features::{self, Feature};
 use crate::sql::sql;
 use crate::{AGENT_RECORDS_MAX, ChangeKind, Engine, StoreError};
 
@@ -49,7 +48,6 @@ pub async fn put(
     policy: &AgentPolicy,
 ) -> Result<bool, StoreError> {
     let json = serde_json::to_string(policy).map_err(|error| StoreError::Internal(error.to_string()))?;
-    features::require(engine, Feature::AGENT_POLICIES).await?;
     let upsert = sql("INSERT INTO agent_policies (tenant_id, agent_id, policy)
          SELECT $1, $2, $3 WHERE EXISTS (SELECT 1 FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2)
              OR (SELECT count(*) FROM agent_policies WHERE tenant_id = $1) < $4

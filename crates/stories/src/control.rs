@@ -19,7 +19,6 @@ use bowline_http::{
 };
 use bowline_runtime::ShutdownSignal;
 use bowline_store::Permission;
-use bowline_store::features::{self, Feature};
 use bowline_types::{Code, EventId, TenantId, public_tenant};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -156,7 +155,6 @@ pub(crate) async fn cancel(
     if tenant_id == public_tenant() {
         return Err(ApiError::field("id", "is a public event; name the organization whose story to cancel"));
     }
-    features::require(&journal.line().store.engine(), Feature::STORY_CONTROL).await?;
     let payload = json!({ "story_id": story.id(), "reason": reason, "by": member.actor_name() });
     let event = NewJournalEvent::entry(
         (tenant_id, CausationJournal::cancellation_id(&first)),

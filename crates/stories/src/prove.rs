@@ -15,8 +15,7 @@ use bowline_line::{
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
 use bowline_verify::bundle::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, PREPARED_FORMAT, ProvenEvent,
-    RESTORE_FORMAT, manifest_hash,
+    Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
 };
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
@@ -73,15 +72,6 @@ pub(crate) async fn assemble(
     let keys =
         keys.map(|key| AgentPublicKey::from_bytes(&key.public_key).map(|public| (key.key_version, public)));
     let (mut stored, mut causes): (Vec<_>, Vec<_>) = story.steps.into_iter().unzip();
-    // An older verifier would reject a join or an erased approval, and would not compare a call with its approval.
-    let needs_format_3 = stored.iter().any(|StoredEvent { envelope, .. }| {
-        let is_join_or_call = envelope.stream.store_id == names::JOURNAL_STORE
-            && (envelope.event_type == Link::JOIN_EVENT
-                || envelope.event_type.starts_with(names::ACTION_PREFIX));
-        let is_erased_step =
-            envelope.stream.store_id == names::APPROVALS_STORE && envelope.payload.is_removed();
-        is_join_or_call || is_erased_step || bowline_verify::approval::needs_format_3(envelope)
-    });
     let step_count = stored.len();
     let mut definitions = Vec::new();
     let mut restores = Vec::new();
@@ -89,7 +79,6 @@ pub(crate) async fn assemble(
         definitions = definitions::for_calls(line, &stored).await?;
         restores = restores::relevant_records(line.store.as_ref(), &stored).await?;
     }
-    let needs_format_4 = !definitions.is_empty();
     let mut manifest = Manifest {
         tenant_id: story.tenant_id,
         subject: story.subject,
@@ -108,7 +97,6 @@ pub(crate) async fn assemble(
     let mut erasure_proofs = Vec::new();
     let mut events = Vec::new();
     let mut batches = BTreeSet::new();
-    let mut format = FORMAT;
     for (mut event, cause) in
         EventLogHandle::with_receipts_signed_by(Arc::clone(&signer), stored).await?.into_iter().zip(causes)
     {
@@ -146,11 +134,8 @@ pub(crate) async fn assemble(
         }
         let erasures =
             ErasureRecords::load_for_verifiers(line.store.as_ref(), std::slice::from_ref(&event)).await?;
-        if let Some(record) = erasures.get(&event) {
-            format = ERASURE_FORMAT;
-            if let Some(kind) = checkpoint {
-                erasure_proofs.extend(Box::pin(erasure_proof(line, record, may_commit, kind)).await?);
-            }
+        if let Some((record, kind)) = erasures.get(&event).zip(checkpoint) {
+            erasure_proofs.extend(Box::pin(erasure_proof(line, record, may_commit, kind)).await?);
         }
         let event = RawValue::from_string(erasures.event_json(&event, true)).map_err(internal_error)?;
         events.push(ProvenEvent { event, batch_id, leaf_index: proof.leaf_index, path: proof.path });
@@ -169,16 +154,10 @@ pub(crate) async fn assemble(
         Some(proven) => (Some(proven.checkpoint), proven.erasure_proofs),
         None => (None, Vec::new()),
     };
-    if needs_format_3 || !manifest.restores.is_empty() || checkpoint.is_some() {
-        format = RESTORE_FORMAT;
-    }
-    if needs_format_4 || !erasure_proofs.is_empty() {
-        format = PREPARED_FORMAT;
-    }
     let manifest = to_raw_value(&manifest).map_err(internal_error)?;
     let signature = signer.key.sign(&manifest_hash(&manifest).map_err(internal_error)?);
     let bundle = Bundle {
-        format: format.to_owned(),
+        format: FORMAT.to_owned(),
         manifest,
         signature,
         events,

@@ -30,7 +30,6 @@ use bowline_deliveries::tables::JobStore;
 use bowline_http::schemas;
 use bowline_runtime::OpaqueArc;
 use bowline_store::StoreError;
-use bowline_store::features;
 use bowline_types::{StreamId, TenantId, Timestamp, json_value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -344,9 +343,6 @@ impl Handle {
                 TriggerQuota { bytes: bytes.unwrap_or(0), triggers_max, bytes_max: u64::MAX }
             } else {
                 let bytes = bytes.map_err(TriggerError::Invalid)?;
-                for feature in check::features_of(&record) {
-                    features::require(&self.store().engine(), feature).await?;
-                }
                 self.0.memory_budget.admit(self.store(), &record, bytes, self.now()).await?;
                 TriggerQuota { bytes, triggers_max, bytes_max: config.tenant_bytes_max }
             };

@@ -35,9 +35,10 @@ use crate::restore::{self, VerifiedRestoreRecord};
 use crate::times::ReceiptTimeCheck;
 use crate::{Error, Policy};
 
-/// The prefix of the format name, which is followed by a version number. All versions have the same layout. A
-/// higher version marks a history that older verifiers would misread.
-pub const FORMAT_PREFIX: &str = "bowline-approval-proof/";
+/// The format of new proofs.
+pub const FORMAT: &str = "bowline-approval-proof/3";
+/// The format's name without its version. All versions have the same layout and rules.
+const FORMAT_PREFIX: &str = "bowline-approval-proof/";
 const FORMAT_VERSION_MAX: u64 = 3;
 
 /// The claims that no file can prove.
@@ -86,20 +87,6 @@ pub struct Anchored {
     pub block_number: Option<u64>,
 }
 
-/// Keys and roots that the verifier obtained independently of the proof file.
-#[derive(Debug, Clone, Default)]
-pub struct Trusted {
-    /// The trusted sequencer key. If `None`, the keys in the proof file are used.
-    pub sequencer_key: Option<AgentPublicKey>,
-    /// Trusted Merkle roots. If empty, the roots in the proof file are used.
-    pub roots: Vec<Hash>,
-}
-
-impl From<&Trusted> for Pins {
-    fn from(trusted: &Trusted) -> Self {
-        Self { sequencer_keys: Vec::from_iter(trusted.sequencer_key), roots: trusted.roots.clone() }
-    }
-}
 
 impl From<&Policy> for Pins {
     fn from(policy: &Policy) -> Self {
@@ -107,7 +94,7 @@ impl From<&Policy> for Pins {
     }
 }
 
-/// Like [`Trusted`], but with multiple keys, for a history that spans key rotations.
+/// Keys and roots that the verifier obtained independently of the proof file.
 #[derive(Debug, Clone, Default)]
 pub struct Pins {
     /// Trusted sequencer keys. If empty, the keys in the proof file are used.
@@ -116,12 +103,6 @@ pub struct Pins {
     pub roots: Vec<Hash>,
 }
 
-/// Returns whether `envelope` is an approval event that requires bundle format 3.
-pub fn needs_format_3(envelope: &Envelope) -> bool {
-    (envelope.stream.store_id, envelope.entity_type.as_str()) == (names::APPROVALS_STORE, names::APPROVAL)
-        && replay::parse_record(envelope)
-            .is_ok_and(|record| record.uses_passkeys() || record.action.needs_format_3())
-}
 
 /// Returns the hash by which an approval refers to a document: the SHA-256 of its bytes.
 pub fn hash_of_document(content: &[u8]) -> Hash {
@@ -244,12 +225,7 @@ struct UnsignedEventMembers<'a> {
 ///
 /// # Errors
 /// Returns the first problem found.
-pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
-    verify_with_pins(text, &trusted.into())
-}
-
-/// Like [`verify`], but accepts several trusted sequencer keys.
-pub fn verify_with_pins(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
+pub fn verify(text: &str, trusted: &Pins) -> Result<Proven, Flaw> {
     verify_supported(text, trusted).map_err(|flaw| {
         newer_format(text).or_else(|| NewerFormat::find(text)).map_or(flaw, Flaw::NewerFormat)
     })

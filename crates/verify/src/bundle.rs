@@ -22,8 +22,7 @@ use serde_json::value::RawValue;
 
 use self::content::BundleContentCheck;
 pub use self::format::{
-    Anchor, Bundle, ERASURE_FORMAT, FORMAT, Manifest, ManifestStep, PREPARED_FORMAT, ProvenEvent,
-    RESTORE_FORMAT, manifest_hash,
+    Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
 };
 pub use self::summary::Narrator;
 pub(crate) use self::summary::request_line;
@@ -302,16 +301,18 @@ fn verify_erasures<'s>(
 }
 
 fn parse(text: &str) -> Result<Bundle, BundleError> {
+    const FORMAT_PREFIX: &str = "bowline-proof-bundle/";
+    const FORMAT_VERSION_MAX: u64 = 4;
     let unreadable = |error: serde_json::Error| BundleError::Unreadable(error.to_string());
     let BundleFormatMarker { format } = serde_json::from_str(text).map_err(unreadable)?;
-    let version = format.strip_prefix("bowline-proof-bundle/").and_then(|version| version.parse().ok());
-    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, 4));
+    let version = format.strip_prefix(FORMAT_PREFIX).and_then(|version| version.parse().ok());
+    let newer = version.and_then(|version| NewerFormat::of("proof bundle", version, FORMAT_VERSION_MAX));
     if let Some(newer) = newer.or_else(|| NewerFormat::find(text)) {
         return Err(BundleError::NewerFormat(newer));
     }
     require(
-        [FORMAT, ERASURE_FORMAT, RESTORE_FORMAT, PREPARED_FORMAT].contains(&format.as_str()),
-        &format!("its format is not {FORMAT}, {ERASURE_FORMAT}, {RESTORE_FORMAT} or {PREPARED_FORMAT}"),
+        (1..=FORMAT_VERSION_MAX).any(|version| format == format!("{FORMAT_PREFIX}{version}")),
+        &format!("its format is not {FORMAT_PREFIX}1 to {FORMAT_VERSION_MAX}"),
     )
     .map_err(BundleError::Unreadable)?;
     serde_json::from_str(text).map_err(unreadable)

@@ -2,27 +2,18 @@
 //!
 //! The file is UTF-8, with one JSON object per line and each line terminated by a line feed:
 //!
-//! 1. `{"bowline_export":1, tenant_id, store_id, sequence_start, sequence_end, event_count, exported_at,
-//!    sequencer_keys:[{key_version, sequencer_id, public_key}]}`
-//! 2. `{"agent_key":{agent_id, agent_key_id, public_key}}`, anywhere before the first event that uses the key
-//! 3. `{"event":{…},"receipt":{…}}`, in sequence order with no gaps
-//! 4. `{"commitment":{…}}`, directly after the last event that it covers, and only if the file has all of its
-//!    events. A correction follows its predecessor in the chain
-//! 5. `{"end":{event_count, head_sequence, content_hash}}`, where the hash is the SHA-256 of all preceding
-//!    bytes
+//! 1. `{"bowline_export":5, tenant_id, store_id, sequence_start, sequence_end, event_count, exported_at,
+//!    sequencer_keys:[{key_version, sequencer_id, public_key}], key_successions}`
+//! 2. optionally, `{"checkpoint":{…}}`
+//! 3. `{"agent_key":{agent_id, agent_key_id, public_key}}`, anywhere before the first event that uses the key
+//! 4. `{"event":{…},"receipt":{…}}`, in sequence order with no gaps; `{"erasure":{…}}` precedes an erased event
+//! 5. `{"commitment":{…}}`, directly after the last event that it covers, and only if the file has all of its
+//!    events. A correction follows its predecessor in the chain. With a checkpoint, `{"inclusion":{…}}` follows
+//! 6. with a checkpoint, `{"erasure_proof":{…}}` for each erasure event that comes after the range
+//! 7. `{"end":{event_count, head_sequence, content_hash, signature}}`, where the hash is the SHA-256 of all
+//!    preceding bytes, and the signature is the sequencer's
 //!
-//! Version 2 adds hybrid signatures: a key may have `ml_dsa_65_public_key`, and its events have
-//! `agent_signature_bundle`.
-//!
-//! Version 3 is a superset of version 2. Its header may have `key_successions`, and `{"erasure":{…}}`
-//! precedes each erased event, with no other event in between.
-//!
-//! Version 4 adds `{"checkpoint":{…}}` as the second line and `{"inclusion":{…}}` after each commitment. This
-//! crate passes both through without verifying them. The end line has the sequencer's `signature` of the
-//! content hash.
-//!
-//! Version 5 adds `{"erasure_proof":{…}}` after the last event, for erasure events that come after the range.
-//! This crate does not verify these either.
+//! This crate passes the checkpoint and its proofs through without verifying them.
 //!
 //! The writer rejects lines that would make the file unverifiable: a gap, a repeated sequence number, a
 //! misplaced commitment, or an end line before the last event.
@@ -42,15 +33,16 @@ use crate::keys::{AgentPublicKey, SecretKey};
 use crate::receipt::Receipt;
 use crate::succession::KeySuccession;
 
-/// The version of a file without hybrid signatures.
-pub const EXPORT_VERSION: u32 = 1;
+/// The version of new files. The verifier also reads all lower ones.
+pub const EXPORT_VERSION: u32 = 5;
 
+/// The first version with hybrid signatures.
 pub(crate) const HYBRID_EXPORT_VERSION: u32 = 2;
-
+/// The first version with erasures and key successions.
 pub(crate) const EXPORT_VERSION_3: u32 = 3;
-
+/// The first version with a checkpoint and a signed end line.
 pub(crate) const CHECKPOINT_EXPORT_VERSION: u32 = 4;
-
+/// The first version with erasure proofs.
 pub(crate) const ERASURE_PROOF_EXPORT_VERSION: u32 = 5;
 
 /// One of the sequencer's public keys.
@@ -61,18 +53,6 @@ pub struct SequencerKeyRecord {
     pub key_version: u32,
     /// The sequencer that owns the key.
     pub sequencer_id: Uuid,
-    /// The 32-byte public key, serialized as `0x`-prefixed hex.
-    pub public_key: AgentPublicKey,
-}
-
-/// One agent's public key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct AgentKeyRecord {
-    /// The agent that owns the key.
-    pub agent_id: AgentId,
-    /// The key's ID.
-    pub agent_key_id: u32,
     /// The 32-byte public key, serialized as `0x`-prefixed hex.
     pub public_key: AgentPublicKey,
 }
@@ -154,7 +134,7 @@ impl WireExportEnd {
 /// and writes nothing.
 pub struct ExportWriter<W> {
     sink: W,
-    version: u32,
+    has_checkpoint: bool,
     content_hasher: Sha256,
     stream: StreamId,
     sequence_start: u64,
@@ -167,60 +147,18 @@ pub struct ExportWriter<W> {
 }
 
 impl<W: Write> ExportWriter<W> {
-    /// Starts a version 1 file and writes its header.
-    pub fn new(sink: W, header: &ExportHeader) -> io::Result<Self> {
-        Self::start(sink, header, EXPORT_VERSION, None)
-    }
-
-    /// Starts a file of version 2, which can contain hybrid signatures.
-    pub fn new_hybrid(sink: W, header: &ExportHeader) -> io::Result<Self> {
-        Self::start(sink, header, HYBRID_EXPORT_VERSION, None)
-    }
-
-    /// Starts a file of version 3, which can also contain erasures and the successions of the sequencer's keys.
-    pub fn new_v3(sink: W, header: &ExportHeader, successions: &[KeySuccession]) -> io::Result<Self> {
-        Self::start(sink, header, EXPORT_VERSION_3, Some(successions.to_vec()))
-    }
-
-    /// Starts a file of version 4 with a checkpoint, which is one line of JSON. End it with [`Self::finish_signed`].
-    pub fn new_v4(
+    /// Starts a file with its header, and with `checkpoint`, which is one line of JSON.
+    pub fn new(
         sink: W,
         header: &ExportHeader,
         successions: &[KeySuccession],
-        checkpoint: &str,
-    ) -> io::Result<Self> {
-        Self::start(sink, header, CHECKPOINT_EXPORT_VERSION, Some(successions.to_vec()))?
-            .with_checkpoint(checkpoint)
-    }
-
-    /// Like [`Self::new_v4`], for a file of version 5, which can also contain [erasure proofs](Self::erasure_proof).
-    pub fn new_v5(
-        sink: W,
-        header: &ExportHeader,
-        successions: &[KeySuccession],
-        checkpoint: &str,
-    ) -> io::Result<Self> {
-        Self::start(sink, header, ERASURE_PROOF_EXPORT_VERSION, Some(successions.to_vec()))?
-            .with_checkpoint(checkpoint)
-    }
-
-    fn with_checkpoint(mut self, checkpoint: &str) -> io::Result<Self> {
-        write!(self.line, "{{\"checkpoint\":{checkpoint}}}")?;
-        self.write_line()?;
-        Ok(self)
-    }
-
-    fn start(
-        sink: W,
-        header: &ExportHeader,
-        version: u32,
-        key_successions: Option<Vec<KeySuccession>>,
+        checkpoint: Option<&str>,
     ) -> io::Result<Self> {
         let event_count =
             header.event_count().ok_or_else(|| invalid_input("the header's range is invalid"))?;
         let mut writer = Self {
             sink,
-            version,
+            has_checkpoint: checkpoint.is_some(),
             content_hasher: Sha256::new(),
             stream: header.stream,
             sequence_start: header.sequence_start,
@@ -232,7 +170,7 @@ impl<W: Write> ExportWriter<W> {
         serde_json::to_writer(
             &mut writer.line,
             &WireExportHeader {
-                bowline_export: version,
+                bowline_export: EXPORT_VERSION,
                 tenant_id: header.stream.tenant_id,
                 store_id: header.stream.store_id,
                 sequence_start: header.sequence_start,
@@ -240,24 +178,19 @@ impl<W: Write> ExportWriter<W> {
                 event_count,
                 exported_at: header.exported_at,
                 sequencer_keys: header.sequencer_keys.clone(),
-                key_successions,
+                key_successions: Some(successions.to_vec()),
             },
         )?;
         writer.write_line()?;
+        if let Some(checkpoint) = checkpoint {
+            write!(writer.line, "{{\"checkpoint\":{checkpoint}}}")?;
+            writer.write_line()?;
+        }
         Ok(writer)
     }
 
     /// Writes an agent's key; must come before the first event that names it.
-    pub fn agent_key(&mut self, key: &AgentKeyRecord) -> io::Result<()> {
-        let AgentKeyRecord { agent_id, agent_key_id, public_key } = *key;
-        self.exported_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key: None })
-    }
-
-    /// Like [`Self::agent_key`], for a key that may be hybrid.
-    pub fn exported_key(&mut self, key: &ExportedKey) -> io::Result<()> {
-        if key.ml_dsa_65_public_key.is_some() && self.version < HYBRID_EXPORT_VERSION {
-            return Err(invalid_input("a hybrid key requires an export of version 2"));
-        }
+    pub fn agent_key(&mut self, key: &ExportedKey) -> io::Result<()> {
         self.line.extend_from_slice(b"{\"agent_key\":");
         serde_json::to_writer(&mut self.line, key)?;
         self.line.push(b'}');
@@ -266,20 +199,15 @@ impl<W: Write> ExportWriter<W> {
 
     /// Writes the erasure event of the next event.
     pub fn erasure(&mut self, erasure: &Envelope) -> io::Result<()> {
-        if self.version < EXPORT_VERSION_3 || self.next_sequence > self.sequence_end {
-            return Err(invalid_input("an erasure requires an export of version 3 and a following event"));
+        if self.next_sequence > self.sequence_end {
+            return Err(invalid_input("an erasure requires a following event"));
         }
         write!(self.line, "{{\"erasure\":{}}}", erasure.to_json())?;
         self.write_line()
     }
 
-    /// Writes the next event with its receipt.
-    pub fn event(&mut self, envelope: &Envelope, receipt: &Receipt) -> io::Result<()> {
-        self.event_with(envelope, receipt, None)
-    }
-
-    /// Like [`Self::event`], for an event that may be hybrid.
-    pub fn event_with(
+    /// Writes the next event with its receipt, and with the second signature of a hybrid event.
+    pub fn event(
         &mut self,
         envelope: &Envelope,
         receipt: &Receipt,
@@ -335,8 +263,8 @@ impl<W: Write> ExportWriter<W> {
 
     /// Writes the proof that the checkpoint includes the commitment that was just written, as one line of JSON.
     pub fn inclusion(&mut self, inclusion: &str) -> io::Result<()> {
-        if self.version < CHECKPOINT_EXPORT_VERSION {
-            return Err(invalid_input("an inclusion proof requires an export of version 4"));
+        if !self.has_checkpoint {
+            return Err(invalid_input("an inclusion proof requires a checkpoint"));
         }
         write!(self.line, "{{\"inclusion\":{inclusion}}}")?;
         self.write_line()
@@ -344,9 +272,9 @@ impl<W: Write> ExportWriter<W> {
 
     /// Writes the proof that the checkpoint includes an erasure event after the range, as one line of JSON.
     pub fn erasure_proof(&mut self, proof: &str) -> io::Result<()> {
-        if self.version < ERASURE_PROOF_EXPORT_VERSION || self.next_sequence <= self.sequence_end {
+        if !self.has_checkpoint || self.next_sequence <= self.sequence_end {
             return Err(invalid_input(
-                "an erasure proof requires an export of version 5, and follows its last event",
+                "an erasure proof requires a checkpoint, and follows the last event",
             ));
         }
         write!(self.line, "{{\"erasure_proof\":{proof}}}")?;
@@ -354,22 +282,8 @@ impl<W: Write> ExportWriter<W> {
     }
 
     /// Writes the end line and flushes. `head_sequence` is the stream's last sequence number at the time of
-    /// the export. Returns the sink and the content hash.
-    pub fn finish(self, head_sequence: u64) -> io::Result<(W, Hash)> {
-        self.write_end_line(head_sequence, None)
-    }
-
-    /// Like [`Self::finish`], but works for any version. From version 4 on, the file is signed with `key`,
-    /// which must be listed in the header.
-    pub fn finish_signed(self, head_sequence: u64, key: &SecretKey) -> io::Result<(W, Hash)> {
-        let key = (self.version >= CHECKPOINT_EXPORT_VERSION).then_some(key);
-        self.write_end_line(head_sequence, key)
-    }
-
-    fn write_end_line(mut self, head_sequence: u64, key: Option<&SecretKey>) -> io::Result<(W, Hash)> {
-        if key.is_none() && self.version >= CHECKPOINT_EXPORT_VERSION {
-            return Err(invalid_input("an export of version 4 must be signed"));
-        }
+    /// the export, and `key` must be listed in the header. Returns the sink and the content hash.
+    pub fn finish(mut self, head_sequence: u64, key: &SecretKey) -> io::Result<(W, Hash)> {
         if self.next_sequence != self.sequence_end + 1 {
             return Err(invalid_input("events of the range are missing"));
         }
@@ -377,7 +291,7 @@ impl<W: Write> ExportWriter<W> {
         let event_count = self.next_sequence - self.sequence_start;
         self.line.extend_from_slice(b"{\"end\":");
         let mut end = WireExportEnd { event_count, head_sequence, content_hash, signature: None };
-        end.signature = key.map(|key| key.sign(&end.signing_hash()));
+        end.signature = Some(key.sign(&end.signing_hash()));
         serde_json::to_writer(&mut self.line, &end)?;
         self.line.push(b'}');
         self.write_line()?;

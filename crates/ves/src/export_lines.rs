@@ -24,35 +24,16 @@ pub const EXPORT_LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Verifies a whole export. `progress` is called after every event with its sequence number.
 ///
-/// Successors of a pinned sequencer key are also trusted if the file proves the succession.
+/// Successors of a pinned sequencer key are also trusted if the file proves the succession. To exclude them, or to
+/// see each erasure, use an [`ExportVerifier`].
 pub fn verify_export<R: BufRead>(
-    reader: R,
-    pinned: &TrustedKeys,
-    progress: impl FnMut(u64),
-) -> Result<ExportReport, ExportError> {
-    verify_export_with_erasures(reader, pinned, true, without_erasures(progress))
-}
-
-/// Like [`verify_export`], but trusts only the pinned keys and not their successors. Use this if a pinned key
-/// has leaked.
-pub fn verify_export_without_successions<R: BufRead>(
-    reader: R,
-    pinned: &TrustedKeys,
-    progress: impl FnMut(u64),
-) -> Result<ExportReport, ExportError> {
-    verify_export_with_erasures(reader, pinned, false, without_erasures(progress))
-}
-
-/// Like [`verify_export`], but also passes each erased event's verified erasure to `progress`.
-pub fn verify_export_with_erasures<R: BufRead>(
     mut reader: R,
     pinned: &TrustedKeys,
-    trusts_successors: bool,
-    mut progress: impl FnMut(u64, Option<Erasure>),
+    mut progress: impl FnMut(u64),
 ) -> Result<ExportReport, ExportError> {
     // The report lists every commitment, so memory grows with the file anyway.
     let retention = VerifierMemoryLimits { leaves_max: usize::MAX, commitments_max: usize::MAX };
-    let mut verifier = ExportVerifier { retention, ..ExportVerifier::new(pinned.clone(), trusts_successors) };
+    let mut verifier = ExportVerifier { retention, ..ExportVerifier::new(pinned.clone(), true) };
     let mut buffer = Vec::new();
     let mut commitments = Vec::new();
     loop {
@@ -60,7 +41,7 @@ pub fn verify_export_with_erasures<R: BufRead>(
         let read = Read::take(&mut reader, EXPORT_LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut buffer);
         read.map_err(|source| ExportError::Io { line: verifier.line_count + 1, source })?;
         match verifier.push_line(&buffer)? {
-            Some(ExportItem::Event(sequence_number, erasure)) => progress(sequence_number, erasure),
+            Some(ExportItem::Event(sequence_number, _)) => progress(sequence_number),
             Some(ExportItem::Commitment(commitment)) => commitments.push(*commitment),
             _ => {}
         }
@@ -70,9 +51,6 @@ pub fn verify_export_with_erasures<R: BufRead>(
     }
 }
 
-fn without_erasures(mut progress: impl FnMut(u64)) -> impl FnMut(u64, Option<Erasure>) {
-    move |sequence_number, _| progress(sequence_number)
-}
 
 /// Verifies an export of any size in bounded memory, one line at a time.
 pub struct ExportVerifier {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::export::ERASURE_PROOF_EXPORT_VERSION;
+use crate::export::EXPORT_VERSION;
 
 /// The deepest marker is `events[].event.receipt.attestation.version`, in an approval proof.
 const DEPTH_MAX: usize = 4;
@@ -47,7 +47,7 @@ impl NewerFormat {
             let marker = |format, supported| Self::of(format, value.get().parse().ok()?, supported);
             let nested = |value: &RawValue| Self::find_in(name, value.get(), depth + 1);
             match name.as_str() {
-                "bowline_export" => marker("export", ERASURE_PROOF_EXPORT_VERSION.into()),
+                "bowline_export" => marker("export", EXPORT_VERSION.into()),
                 "ves_version" if parent.starts_with("commitment") || members.contains_key("merkle_root") => {
                     marker("VES", 1)
                 }
@@ -78,10 +78,10 @@ mod tests {
         assert_eq!(NewerFormat::find(r#"{"event":{"ves_version":3}}"#).unwrap().found, 3);
     }
 
-    /// Released verifiers reject unknown members, including optional ones that no fixture contains.
+    /// Verifiers reject unknown members, including optional ones that no fixture contains.
     #[test]
     fn a_new_member_requires_a_new_export_version() {
         let event = [&PROVEN_MEMBERS[..], &UNPROVEN_MEMBERS[..], &[PAYLOAD_REMOVED]].concat();
-        assert_eq!((crate::EXPORT_VERSION, event.len(), MEMBERS.len()), (1, 22, 14), "{event:?} {MEMBERS:?}");
+        assert_eq!((EXPORT_VERSION, event.len(), MEMBERS.len()), (5, 22, 14), "{event:?} {MEMBERS:?}");
     }
 }

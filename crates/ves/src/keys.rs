@@ -102,9 +102,6 @@ impl fmt::Debug for AgentPublicKey {
 pub struct SecretKey {
     signing: SigningKey,
     signer: Ed25519SignerBackend,
-    /// Restricts a sequencer's key to version 2 attestations. It is kept here because programs construct
-    /// [`crate::SequencerSigner`] with a struct literal, which a new field would break.
-    pub(crate) attests_individually: bool,
 }
 
 impl SecretKey {
@@ -113,7 +110,6 @@ impl SecretKey {
         Self {
             signing: SigningKey::from_bytes(&seed),
             signer: Ed25519SignerBackend::from_seed(&seed),
-            attests_individually: false,
         }
     }
 
@@ -153,7 +149,7 @@ impl SecretKey {
 
 impl Clone for SecretKey {
     fn clone(&self) -> Self {
-        Self { attests_individually: self.attests_individually, ..Self::from_seed(self.seed()) }
+        Self::from_seed(self.seed())
     }
 }
 

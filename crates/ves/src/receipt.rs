@@ -92,19 +92,13 @@ pub struct Placement<'a> {
 }
 
 impl SequencerSigner {
-    /// Gives every receipt its own attestation (version 2). By default, receipts that are sealed together share one (version 3).
-    #[must_use]
-    pub fn with_individual_attestations(mut self) -> Self {
-        self.key.attests_individually = true;
-        self
-    }
 
     /// Signs a receipt for each placement. With shared attestations, this costs little more than one
     /// signature per event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
         self.seal_in_groups(
             placements,
-            if self.key.attests_individually { 1 } else { attestation::RECEIPTS_MAX },
+            attestation::RECEIPTS_MAX,
         )
     }
 

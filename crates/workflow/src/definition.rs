@@ -260,7 +260,8 @@ impl Definition {
         self.transitions.iter().find(|taken| (taken.from_state, taken.to_state) == (from, to))
     }
 
-    /// Whether the workflow uses a feature that version 1 of the proof format does not have.
+    /// Whether the workflow uses a feature that version 1 of the proof format does not have. The validity of
+    /// signed records depends on it, so the list never changes.
     pub fn uses_extensions(&self) -> bool {
         let mut edges = BTreeSet::new();
         self.require_version
@@ -279,11 +280,6 @@ impl Definition {
             })
     }
 
-    /// Returns whether any condition uses a dotted path, which the first release would misread as a JSON
-    /// pointer.
-    pub fn uses_paths(&self) -> bool {
-        self.transitions.iter().flat_map(|rule| &rule.conditions).any(|one| !one.field.starts_with('/'))
-    }
 
     /// Whether a transition depends on the requester's manager or department.
     pub fn uses_affiliations(&self) -> bool {

@@ -8,7 +8,6 @@ mod audience;
 mod blocked;
 mod concerns;
 mod deadlines;
-mod extensions;
 mod intent;
 mod overview;
 mod passkeys;
@@ -161,14 +160,9 @@ pub struct Instance {
     /// An API key that changed it, although another key or a trigger requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     foreign_editor: Option<String>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    needs_format_3: bool,
     /// Whether an administrator cancelled it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_cancelled: bool,
-    /// Whether it has an event that a verifier of proof format 1 would reject or misread.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    uses_extensions: bool,
     #[serde(skip)]
     analysis: AnalysisCache,
 }
@@ -234,9 +228,7 @@ impl Instance {
             standing: Standing::default(),
             reassigned_rules: None,
             foreign_editor: None,
-            needs_format_3: record.uses_passkeys(),
             is_cancelled: false,
-            uses_extensions: false,
             analysis: AnalysisCache::default(),
         })
     }
@@ -398,7 +390,6 @@ impl Instance {
     pub fn take(&mut self, record: &Record, position: EventPosition) -> Result<(), Objection> {
         self.judge(record)?;
         self.record_authorship(record, position);
-        self.needs_format_3 |= record.action.needs_format_3() || record.uses_passkeys();
         let is_requesters_draft = self.is_draft() && record.principal() == self.requester.id;
         match &record.action {
             Action::Start { .. } | Action::Comment { .. } => {}
@@ -420,7 +411,6 @@ impl Instance {
             Action::Change { data } => {
                 self.set_data(data);
                 if !record.is_legacy() {
-                    self.uses_extensions |= !self.votes.is_empty();
                     self.votes.clear();
                 }
             }
@@ -428,7 +418,6 @@ impl Instance {
             Action::Reroute { affiliation } => self.reroute(affiliation.clone()),
             Action::Cancel { .. } => self.cancel(position),
             Action::Resubmit { data } => {
-                self.uses_extensions |= self.is_status_corrected();
                 if let Some(data) = data {
                     self.set_data(data);
                 }
@@ -470,7 +459,6 @@ impl Instance {
         let mut states = self.definition.states.iter().map(|state| state.id);
         let cancelled = states.find(|state| self.analysis().outcome(*state) == Some(Outcome::Cancelled));
         self.is_cancelled = true;
-        self.uses_extensions = true;
         self.enter_state(cancelled.unwrap_or(self.state), position);
     }
 

@@ -10,10 +10,9 @@ use axum::http::StatusCode;
 use bowline_causation::calls::ActionCallService as _;
 use bowline_http::{
     ApiError, ItemResponse, JsonBody, ListResponse, OrganizationPrincipal, PathParams, QuotaDemand,
-    check_features, data,
+    data,
 };
 use bowline_store::Permission;
-use bowline_store::features::{self, Feature};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
@@ -111,7 +110,7 @@ pub(super) async fn put(
             "inline calls would bypass it; set `inline_contract_calls: false` first",
         ));
     }
-    let stored = service.to_store(&action, member.actor_name()).await?;
+    let stored = service.to_store(&action, member.actor_name());
     if !actions::put(&service.engine, &stored).await? {
         return Err(ApiError::field(
             "name",
@@ -142,10 +141,6 @@ pub(super) async fn check(
     let engine = &state.service.engine;
     let mut quotas = Vec::new();
     if changed {
-        check_features(engine, &action.features()).await?;
-        if action.definition.needs_prepared_requests() {
-            check_features(engine, &[Feature::PREPARED_REQUESTS]).await?;
-        }
         let stored = actions::count_for_tenant(engine, action.tenant_id).await?;
         let count = QuotaDemand::new("actions per organization", ACTIONS_MAX.unsigned_abs(), stored);
         quotas.push(count.adding(is_new.into()));
@@ -206,12 +201,7 @@ pub(super) async fn put_settings(
     let tenant_id = member.require_single_organization(Permission::Admin)?;
     let engine = &state.service.engine;
     let settings = ActionSettings { inline_contract_calls: request.inline_contract_calls };
-    if !settings.inline_contract_calls {
-        match request.dry_run {
-            true => check_features(engine, &[Feature::NAMED_ACTIONS]).await?,
-            false => features::require(engine, Feature::NAMED_ACTIONS).await?,
-        }
-    } else if let Some(action) = actions::list(engine, tenant_id)
+    if settings.inline_contract_calls && let Some(action) = actions::list(engine, tenant_id)
         .await?
         .iter()
         .find(|action| action.definition.is_approved_contract_call())

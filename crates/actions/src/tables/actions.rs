@@ -5,7 +5,6 @@
 use bowline_deliveries::tables::ActionRecord;
 use bowline_deliveries::{ApprovalRequiredAction, reseal_action};
 use bowline_runtime::RotatingKey;
-use bowline_store::features::Feature;
 use bowline_store::sealed_columns::{ReencryptionStatements, SealedColumn};
 use bowline_store::sql::{SqlRow, decode, single_row, sql};
 use bowline_store::{ChangeKind, Diagnostics, Engine, StoreError};
@@ -51,21 +50,6 @@ impl StoredAction {
         }
     }
 
-    /// The features that its definition uses, other than prepared requests.
-    pub(crate) fn features(&self) -> Vec<Feature> {
-        let definition = &self.definition;
-        let mut features = vec![Feature::NAMED_ACTIONS];
-        if ["rest", "mcp"].contains(&definition.action_type.as_str()) {
-            features.extend(self.record().features());
-        }
-        if definition.read_only || definition.mcp_server.is_some() {
-            features.push(Feature::MCP_SERVERS);
-        }
-        if definition.approval.as_ref().is_some_and(approval_rule::has_totals) {
-            features.push(Feature::CALL_TOTALS);
-        }
-        features
-    }
 
     /// Describes this action for the check that keeps other senders away from its destination. Returns `None` unless it
     /// requires approval or belongs to a guarded MCP server.

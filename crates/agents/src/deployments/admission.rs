@@ -220,7 +220,6 @@ impl DeploymentService {
         module: AgentModule,
     ) -> Result<DeploymentRecord, HostError> {
         let PendingVersion { mut record, manifest, code_bytes, signer } = pending;
-        super::features::require_features(&host.line().store.engine(), &manifest, &module).await?;
         let tenant_id = record.tenant_id;
         let name = record.agent.clone();
         let by = record.by.clone();

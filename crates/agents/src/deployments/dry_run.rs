@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bowline_http::{QuotaDemand, check_features};
+use bowline_http::QuotaDemand;
 use bowline_runtime::compute;
 use bowline_types::{AgentId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::rollout::instance_group;
-use super::{DeployRequest, DeploymentService, check, features};
+use super::{DeployRequest, DeploymentService, check};
 use crate::host::{Agent, AgentHostHandle, CompiledAgentVersion, HostError, instances};
 use crate::model::deployment::Strategy;
 use crate::sandbox::{AgentInstanceIdentity, raise_default_limits};
@@ -50,8 +50,6 @@ impl DeploymentService {
             .and_then(|()| tools.secrets().seal(tenant_id, &mut request.manifest, previous.as_deref()))
             .map_err(|problem| HostError::Manifest(vec![problem]))?;
         host.store().check_capacity()?;
-        check_features(&host.line().store.engine(), &features::database_wide_features(&request.manifest))
-            .await?;
         let running = present.map(|agent| instance_group(host, &agent)).unwrap_or_default();
         let quotas = quotas(host, tenant_id, [running.len() as u64, count.into()]);
         let started = match timeout(request.time_max, Box::pin(self.try_start(request, id, &running))).await {

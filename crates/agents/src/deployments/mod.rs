@@ -10,7 +10,6 @@ mod admission;
 mod check;
 mod compile_permits;
 mod dry_run;
-mod features;
 mod registry;
 mod replication;
 mod rollout;

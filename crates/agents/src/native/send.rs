@@ -12,7 +12,6 @@ use bowline_causation::{
 };
 use bowline_cluster::NodeClusterStatus;
 use bowline_runtime::async_trait;
-use bowline_store::features::Release;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::TenantId;
 use serde::{Deserialize, Serialize};
@@ -25,8 +24,6 @@ use crate::model::{
 };
 use crate::router::AgentMessageRouter;
 
-/// The feature level of the first release that derives a message's ID from its action's key.
-const MESSAGE_IDS_LEVEL: u32 = 3;
 const FULL_MAILBOX_WAIT: Duration = Duration::from_secs(1);
 const NO_QUORUM_WAIT: Duration = Duration::from_millis(250);
 const STOPPED_WAIT: Duration = Duration::from_secs(5);
@@ -131,12 +128,6 @@ impl SendToAgentAction {
         let caused_by = &request.provenance.caused_by;
         let message_id = MessageId::of_action(request.key.uuid());
         let mut payload = json!(arguments);
-        if self.has_legacy_member() {
-            return self
-                .journal
-                .append(NewJournalEvent::entry(id, names::MESSAGE_ISSUED, caused_by, payload))
-                .await;
-        }
         payload["message_id"] = json!(message_id);
         // The pointer lets `explain` find the causal history by the message's ID. Both writes usually share
         // one commit.
@@ -165,19 +156,6 @@ impl SendToAgentAction {
         }
     }
 
-    /// Whether the cluster has a member on a release that does not derive message IDs. Such a member would
-    /// retry a message with the action's key as its ID, so a message with any other ID would be delivered
-    /// twice.
-    fn has_legacy_member(&self) -> bool {
-        let Some(cluster) = self.host.store().cluster() else { return false };
-        if cluster.feature_level() >= MESSAGE_IDS_LEVEL {
-            return false;
-        }
-        cluster.view().members.iter().any(|member| match &member.report {
-            Some(report) => !derives_message_ids(&report.version),
-            None => true,
-        })
-    }
 
     /// Whether a wildcard in the receiver's `events` has matched an event that would put the subscription in
     /// a feedback loop.
@@ -213,19 +191,3 @@ impl SendToAgentAction {
     }
 }
 
-/// Whether a release gives an action's message the ID that is derived from the action's key.
-fn derives_message_ids(version: &str) -> bool {
-    Release::find_earlier(version).is_none_or(|release| release.level >= MESSAGE_IDS_LEVEL)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn message_ids_are_derived_only_by_release_0_4_and_later() {
-        assert!(!derives_message_ids("0.3.0"));
-        assert!(derives_message_ids("0.4.0"));
-        assert!(derives_message_ids(env!("CARGO_PKG_VERSION")));
-    }
-}

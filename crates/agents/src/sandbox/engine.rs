@@ -191,10 +191,6 @@ impl Sandbox {
 }
 
 impl AgentModule {
-    /// Whether the module runs on the metered engine, which supports neither floats nor WASI.
-    pub(crate) fn is_metered(&self) -> bool {
-        matches!(self.code, EngineCompiledCode::Metered(_))
-    }
 
     /// The SHA-256 value of the code as it was deployed.
     pub(crate) fn code_hash(&self) -> Hash {

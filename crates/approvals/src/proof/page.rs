@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use bowline_ves::Hash;
 
-use super::{Pins, Proven, ProvenAction, Trusted, UNPROVEN};
+use super::{Pins, Proven, ProvenAction, UNPROVEN};
 use crate::card::ApprovalSummaryCard;
 use crate::definition::Outcome;
 
@@ -99,12 +99,7 @@ fn render_timeline(steps: &[ProvenAction]) -> String {
 
 /// Renders the page for a verified approval. `file` is the SHA-256 of the proof file, which the page uses to
 /// identify it.
-pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
-    page_with_pins(proven, file, &trusted.into())
-}
-
-/// Like [`page`], but accepts several sequencer keys.
-pub fn page_with_pins(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
+pub fn page(proven: &Proven, file: &Hash, trusted: &Pins) -> String {
     let Proven { tenant_id, instance, steps, anchors, .. } = proven;
     let title = escape_html(&instance.title);
     let class = match instance.outcome() {

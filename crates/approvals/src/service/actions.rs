@@ -218,7 +218,6 @@ impl ApprovalService {
         Box::pin(self.require_distinct_voter(caller.tenant_id, instance, record)).await?;
         validate_against_request(instance, &record.action)?;
         require_history_capacity(caller, instance, &record.action, bytes)?;
-        self.require_step_support(instance, record).await?;
         // A customer represents the requester through the assignment, and not through a delegation.
         let delegator = if caller.is_customer_of(instance) { None } else { record.on_behalf_of.as_ref() };
         self.require_same_access(caller, delegator).await?;
@@ -239,7 +238,6 @@ impl ApprovalService {
         let actor = who.actor.clone();
         let seen = instance.seen();
         let record = Record::new(actor, seen, action);
-        self.require_step_support(instance, &record).await?;
         let is_written =
             self.sign_and_append(who, event_id, unsigned_event(instance.id, &record)).await?.is_some();
         if is_written {

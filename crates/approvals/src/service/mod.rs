@@ -14,7 +14,6 @@ mod countersigned;
 mod customers;
 mod delegations;
 mod documents;
-mod features;
 mod identities;
 mod import;
 mod invitations;

@@ -37,7 +37,7 @@ pub(super) struct PeopleLock {
     tenant_id: TenantId,
     lease: Option<Lease>,
     guard: Option<OwnedMutexGuard<()>>,
-    /// The row that [`Self::load`] read. Nodes of earlier releases take no lock, so the write also compares it.
+    /// The row that [`Self::load`] read. The lease may expire, so the write also compares it.
     loaded: Option<String>,
 }
 
@@ -92,7 +92,6 @@ impl PeopleLock {
         person: &Person,
         event: Option<PersonEventPayload>,
     ) -> Result<(), ApprovalApiError> {
-        self.service.require_person_support(person).await?;
         let previous: Option<Person> = self.loaded.as_deref().map(parse).transpose()?;
         // `changed_at` must exceed that of every earlier state, including states lost in a restore, even if clocks
         // differ.

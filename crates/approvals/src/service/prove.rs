@@ -11,7 +11,7 @@ use bowline_line::{
 };
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
 use bowline_types::{Code, StreamId};
-use bowline_verify::approval::FORMAT_PREFIX;
+use bowline_verify::approval::FORMAT;
 use bowline_ves::{AgentPublicKey, Hash};
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -36,7 +36,8 @@ impl ApprovalService {
         id: Uuid,
         commits: bool,
     ) -> Result<ApprovalProofDocument, ApprovalApiError> {
-        let instance = self.instance(caller, id).await?;
+        // This fails unless the caller may read the request.
+        self.instance(caller, id).await?;
         let stream = approvals_stream(caller.tenant_id);
         let events = self.line().with_receipts(self.history(caller.tenant_id, id).await?).await?;
         let mut commitments = BTreeMap::new();
@@ -69,13 +70,9 @@ impl ApprovalService {
         let keys = keys
             .iter()
             .filter_map(|key| Some((key.key_version, AgentPublicKey::from_bytes(&key.public_key).ok()?)));
-        let mut unread = events.iter().skip(usize::try_from(instance.version).unwrap_or(usize::MAX));
-        let instance = unread.try_fold(instance, |instance, event| Instance::fold(id, Some(instance), event));
         let restores = restores::relevant_records(self.line().store.as_ref(), &events).await?;
-        let version =
-            if restores.is_empty() { instance.map_or(1, |instance| instance.proof_format()) } else { 3 };
         Ok(ApprovalProofDocument {
-            format: format!("{FORMAT_PREFIX}{version}"),
+            format: FORMAT.to_owned(),
             approval_id: id,
             events: proven,
             commitments: commitments.into_values().collect(),
@@ -102,7 +99,6 @@ impl ApprovalService {
             .map_err(CheckpointError::into_response)
         {
             Ok(checkpoint) => Ok(ApprovalProofDocument {
-                format: format!("{FORMAT_PREFIX}3"),
                 checkpoint: Some(checkpoint),
                 ..proof
             }),

@@ -95,8 +95,7 @@ impl ApprovalService {
         definition: Definition,
     ) -> Result<(), ApprovalApiError> {
         caller.require_admin()?;
-        ApprovalApiError::require_no_problems(&self.workflow_problems(caller.tenant_id, &definition).await?)?;
-        Ok(self.check_workflow_support(&definition.with_resolved_outcomes()).await?)
+        ApprovalApiError::require_no_problems(&self.workflow_problems(caller.tenant_id, &definition).await?)
     }
 
     /// The warnings for a template that is to become the next version of `id`, or a new workflow. An invalid one has none.
@@ -197,9 +196,6 @@ impl ApprovalService {
     ) -> Result<Workflow, ApprovalApiError> {
         let inferred_outcomes = definition.as_ref().map(Definition::inferred_outcomes).unwrap_or_default();
         let definition = definition.map(Definition::with_resolved_outcomes);
-        if let Some(definition) = &definition {
-            self.require_workflow_support(definition).await?;
-        }
         self.require_same_access(caller, None).await?;
         let publication = Publication { actor: caller.actor.clone(), version, definition };
         let annotated = AnnotatedPublication { publication, inferred_outcomes };

@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bowline_line::{EventLogHandle as LineHandle, NodeAgentKeyError, own_key_id};
 use bowline_runtime::{Clock, compute};
-use bowline_store::features::{self, Feature};
 use bowline_store::{
     ChangeKind, EntityFilter, LineStore, ReadQuery, SourceCheckpointAdvance, SourceWatermarkUpdate,
     StoreError, StoredEvent, VerifiedBatch,
@@ -247,9 +246,6 @@ impl BlockLog {
             && (tip.height + 1, tip.hash) != (height, previous)
         {
             return Err(BlockLogError::Event(format!("block {height} does not follow block {}", tip.height)));
-        }
-        if header.schedule > bowline_wasm::GasSchedule::V1.version {
-            features::require(&self.store.engine(), Feature::CHAIN_RULES_2).await?;
         }
         let generation = after.map_or(0, |tip| tip.generation);
         let (author, keys_epoch) = self.author().await?;

@@ -92,7 +92,7 @@ impl ApplyWorker {
     /// Reads the stored state, and returns the ID of its cluster.
     pub(crate) fn load(&mut self) -> io::Result<Option<String>> {
         self.state = ReplicatedClusterState::from_rows(&self.machine.rows()?)?;
-        self.replica.check_level(self.state.raised_level)?;
+        self.replica.check_level(self.state.storage_level)?;
         self.inputs.clear();
         self.unsynced_since = None;
         lock(&self.replica.retired).clone_from(&self.state.retired);
@@ -112,6 +112,7 @@ impl ApplyWorker {
         self.state.cluster_id = cluster_id;
         self.state.time_micros = now.micros();
         self.state.hosts.clear();
+        self.state.raise_level(self.replica.supported_level);
         let payload = EntryPayload::Membership(BTreeMap::from([(id, self.name.clone())]).into());
         self.apply(vec![RaftLogEntry {
             log_id: LogId::new(vote.leader_id, self.state.index() + 1),
@@ -132,7 +133,7 @@ impl ApplyWorker {
             }
             bytes += entry_size(&entry);
             outcomes.push(self.state.apply(entry, &mut effects));
-            self.replica.check_level(self.state.raised_level)?;
+            self.replica.check_level(self.state.storage_level)?;
             effects.drain(..).try_for_each(|effect| self.add(effect))?;
         }
         self.flush(false)?;
@@ -270,7 +271,7 @@ impl ApplyWorker {
         if let Some(session) = self.own_session() {
             self.replica.session.confirm(session);
         }
-        self.replica.raised_level.store(self.state.raised_level, Ordering::Relaxed);
+        self.replica.storage_level.store(self.state.storage_level, Ordering::Relaxed);
         self.replica.time_micros.store(self.state.time_micros, Ordering::Relaxed);
         self.replica.applied.send_replace(self.state.index());
     }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::tls;
 use super::wire::{
     self, ClusterRequest, HELLO_BYTES_MAX, HandshakeHello, HandshakeReply, PeerReply, PeerTlsStream,
-    QUEUED_FRAMES_MAX, VERSION,
+    QUEUED_FRAMES_MAX,
 };
 use crate::{AdmissionRejectionReason, ClusterError, lock};
 
@@ -34,6 +34,7 @@ pub(crate) struct DialOptions {
     /// The address on which this node listens.
     pub(crate) source: IpAddr,
     pub(crate) address: String,
+    pub(crate) storage_level: u32,
     pub(crate) hello: HandshakeHello,
 }
 
@@ -69,7 +70,7 @@ impl DialOptions {
                 .into_error(format!("the node at {} is {name}, not {expected}", self.address)));
         }
         let opening = [
-            wire::encode_frame(&VERSION, HELLO_BYTES_MAX)?,
+            wire::encode_frame(&self.storage_level, HELLO_BYTES_MAX)?,
             wire::encode_frame(&self.hello, HELLO_BYTES_MAX)?,
         ];
         wire::write(&mut stream, opening.concat()).await?;

@@ -13,10 +13,13 @@ use super::wire::{
 };
 use crate::node::LocalMember;
 use crate::types::MemberId;
-use crate::{AdmissionRejectionReason, ClusterError, discovery, level, lock, reversion};
+use crate::{AdmissionRejectionReason, ClusterError, discovery, lock, reversion};
 
 #[async_trait]
 impl ClusterPortHandler for LocalMember {
+    fn storage_level(&self) -> u32 {
+        self.settings.storage_level
+    }
     fn admit(&self, caller: &AuthenticatedPeer) -> HandshakeReply {
         let AuthenticatedPeer { name, hello, .. } = caller;
         let own = &self.settings.name;
@@ -73,11 +76,6 @@ impl ClusterPortHandler for LocalMember {
                 Box::pin(self.accept_invitation(&caller.address)).await.map(|()| ClusterResponse::Done)
             }
             (ConnectionLane::Admission, ClusterRequest::Call { service, .. })
-                if service == level::SERVICE =>
-            {
-                self.report_level()
-            }
-            (ConnectionLane::Admission, ClusterRequest::Call { service, .. })
                 if service == discovery::DESCRIPTION_SERVICE =>
             {
                 self.describe_self()
@@ -114,9 +112,6 @@ impl LocalMember {
             ClusterRequest::Gossip(gossip) => Box::pin(async move { self.handle_gossip(from, &gossip) }),
             ClusterRequest::Raft(route, request) => Box::pin(self.handle_raft(from, route, request)),
             ClusterRequest::Leader(request) => Box::pin(self.handle_as_leader(request)),
-            ClusterRequest::Call { service, .. } if service == level::SERVICE => {
-                Box::pin(async { self.report_level() })
-            }
             ClusterRequest::Call { service, body } if service == reversion::SERVICE => {
                 Box::pin(async move { self.accept_reversion(&body).await })
             }

@@ -20,7 +20,7 @@ use super::client::{HANDSHAKE_TIME_MAX, configure};
 use super::tls::{self, ClusterTlsContext};
 use super::wire::{
     self, ClusterRequest, HELLO_BYTES_MAX, HandshakeHello, HandshakeReply, PeerReply, PeerTlsStream,
-    QUEUED_FRAMES_MAX, VERSION,
+    QUEUED_FRAMES_MAX,
 };
 use crate::settings::with_port;
 use crate::{AdmissionRejectionReason, ClusterError, POLL_INTERVAL};
@@ -42,6 +42,7 @@ pub(crate) struct AuthenticatedPeer {
 /// The handler of connections to the cluster port.
 #[async_trait]
 pub(crate) trait ClusterPortHandler: Send + Sync + 'static {
+    fn storage_level(&self) -> u32;
     fn admit(&self, caller: &AuthenticatedPeer) -> HandshakeReply;
     async fn serve(
         self: Arc<Self>,
@@ -137,10 +138,12 @@ impl PeerConnectionAcceptor {
     ) -> Result<AuthenticatedPeer, ClusterError> {
         self.tls.require_node(stream)?;
         let name = tls::peer_name(stream)?;
-        let version: u32 = wire::read(stream, HELLO_BYTES_MAX).await?;
-        if version != VERSION {
+        let level = self.endpoint.storage_level();
+        if wire::read::<u32>(stream, HELLO_BYTES_MAX).await? != level {
+            // Closing with unread input could reset the connection before the peer has read the rejection.
+            let _ = wire::read::<HandshakeHello>(stream, HELLO_BYTES_MAX).await;
             return Err(AdmissionRejectionReason::Version.into_error(format!(
-                "{name} uses cluster protocol {version}, and its peer supports only {VERSION}"
+                "{name} does not have its peer's storage level {level}; all members must run releases of one level"
             )));
         }
         let hello: HandshakeHello = wire::read(stream, HELLO_BYTES_MAX).await?;

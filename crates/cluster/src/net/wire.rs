@@ -1,6 +1,6 @@
 //! Frames and messages.
 //!
-//! A frame is a big-endian 32-bit length and a value. A connection starts with the protocol version, a [`HandshakeHello`] and a
+//! A frame is a big-endian 32-bit length and a value. A connection starts with the caller's storage level, a [`HandshakeHello`] and a
 //! [`HandshakeReply`]; after that, requests and responses carry a number and may overlap. The length is checked before anything is
 //! allocated, and a malformed frame closes the connection.
 
@@ -26,7 +26,6 @@ use crate::types::{ClusterCommand, ClusterCommandOutcome, MemberId, RaftLogEntry
 use crate::verify::VerificationCheckpoint;
 use crate::{AdmissionRejectionReason, ClusterError, NodeGossipReport, ReplicaCheck};
 
-pub(crate) const VERSION: u32 = 1;
 pub(crate) const HELLO_BYTES_MAX: usize = 4_096;
 /// The maximum number of frames queued for one socket.
 pub(crate) const QUEUED_FRAMES_MAX: usize = 256;
@@ -113,7 +112,6 @@ pub(crate) enum LeaderRequest {
         from: String,
         to: Option<String>,
     },
-    RaiseLevel(u32),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -153,6 +151,13 @@ pub(crate) struct GossipMessage {
     pub(crate) report: NodeGossipReport,
     /// The addresses at which the sender reaches its peers.
     pub(crate) addresses: BTreeMap<String, String>,
+}
+
+impl HandshakeHello {
+    /// The greeting of a caller that is not a running member.
+    pub(crate) fn anonymous(lane: ConnectionLane) -> Self {
+        Self { lane, cluster_id: None, id: 0, start_id: crate::random_id(), to: None, address: None, port: 0 }
+    }
 }
 
 impl ConnectionLane {

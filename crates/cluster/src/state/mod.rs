@@ -68,8 +68,8 @@ pub(crate) struct ReplicatedClusterState {
     pub(crate) membership: Membership,
     pub(crate) hosts: MemberHostMap,
     pub(crate) retired: VecDeque<MemberId>,
-    /// The log's feature level; 0 if it was never raised.
-    pub(crate) raised_level: u32,
+    /// The log's storage level; 0 if it has none recorded.
+    pub(crate) storage_level: u32,
     pub(crate) registry: BTreeMap<String, RegistryEntry>,
     registry_bytes: usize,
     /// The chunks of unfinished commands, by session and serial.
@@ -80,6 +80,10 @@ pub(crate) struct ReplicatedClusterState {
 }
 
 impl ReplicatedClusterState {
+    pub(crate) fn raise_level(&mut self, level: u32) {
+        self.storage_level = self.storage_level.max(level);
+        self.changed.insert(ClusterStateRow::Level);
+    }
     pub(crate) fn apply(
         &mut self,
         entry: RaftLogEntry,
@@ -271,8 +275,7 @@ impl ReplicatedClusterState {
                 return Some(self.write_registry(key, value, expected));
             }
             AdminChange::RaiseLevel(level) => {
-                self.raised_level = self.raised_level.max(level);
-                self.changed.insert(ClusterStateRow::Level);
+                self.raise_level(level);
                 return Some(ClusterCommandOutcome::Applied(self.index()));
             }
             AdminChange::Checkpoint(id) => {

@@ -11,8 +11,7 @@ use super::ReplicatedClusterState;
 use crate::codec::{corruption_error, seal, unseal};
 use crate::{RegistryEntry, SessionId, TableDigest};
 
-/// The name of the feature level row. With this prefix, version 0.3.0 fails to decode it as a membership and
-/// asks for an upgrade; it would report an unknown prefix as damage.
+/// The stored name of the storage level's row.
 const LEVEL_ROW: &str = "membership/level";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +30,7 @@ impl ReplicatedClusterState {
         let mut row_count = 0;
         for (name, record) in rows {
             match name.split('/').next() {
-                _ if name == LEVEL_ROW => state.raised_level = unseal(record)?,
+                _ if name == LEVEL_ROW => state.storage_level = unseal(record)?,
                 Some("progress") => {
                     (state.applied, state.time_micros, state.hosts, row_count) = unseal(record)?
                 }
@@ -68,7 +67,7 @@ impl ReplicatedClusterState {
                 ("membership".to_owned(), Some(seal(&(&self.cluster_id, &self.membership, &self.retired))))
             }
             ClusterStateRow::Level => {
-                (LEVEL_ROW.to_owned(), (self.raised_level > 0).then(|| seal(&self.raised_level)))
+                (LEVEL_ROW.to_owned(), (self.storage_level > 0).then(|| seal(&self.storage_level)))
             }
             ClusterStateRow::Outcomes => ("outcomes".to_owned(), Some(seal(&self.outcomes))),
             ClusterStateRow::Chunk(session, serial) => (
@@ -104,7 +103,7 @@ impl ReplicatedClusterState {
     fn row_count(&self) -> usize {
         1 + usize::from(self.membership.log_id().is_some())
             + usize::from(!self.outcomes.is_empty())
-            + usize::from(self.raised_level > 0)
+            + usize::from(self.storage_level > 0)
             + self.chunks.len()
             + self.registry.len()
     }

@@ -237,10 +237,10 @@ fn exit_code(code: ChainCode) -> CommandExitCode {
 
 fn advice_for(code: ChainCode, reason: Option<&str>, message: &str) -> Option<String> {
     let step = match code {
-        ChainCode::MethodNotFound if ErrorReasonCode::NoFaucet.matches_response(reason, message) => {
+        ChainCode::MethodNotFound if reason == Some(ErrorReasonCode::NoFaucet.code()) => {
             "send tokens from a funded account with `bowline chain transfer`"
         }
-        ChainCode::MethodNotFound if ErrorReasonCode::Follower.matches_response(reason, message) => {
+        ChainCode::MethodNotFound if reason == Some(ErrorReasonCode::Follower.code()) => {
             "a follower does not accept transactions: send them to the sequencer"
         }
         ChainCode::Unauthorized | ChainCode::Forbidden => {

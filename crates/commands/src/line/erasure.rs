@@ -107,14 +107,14 @@ pub(super) async fn erase(context: &CommandContext, options: EraseOptions) -> Co
     let outcome = Box::pin(erase_selection(context, options)).await;
     // A restore may have rolled back a person's events, so "not found" needs the warnings too.
     if matches!(outcome, Ok(_) | Err(CommandError { exit: CommandExitCode::No, .. })) {
-        warn_about_restore_leftovers(context, &context.client()?, context.stream(stream).ok()).await;
+        warn_about_leftover_copies(context, &context.client()?, context.stream(stream).ok()).await;
     }
     outcome
 }
 
-/// Warns about files that a restore left behind, as far as the caller may see them. `stream` may be `None`,
+/// Warns about files that a restore or an upgrade left behind, as far as the caller may see them. `stream` may be `None`,
 /// because selecting an approval needs no stream.
-async fn warn_about_restore_leftovers(context: &CommandContext, client: &Client, stream: Option<StreamId>) {
+async fn warn_about_leftover_copies(context: &CommandContext, client: &Client, stream: Option<StreamId>) {
     // The data folder is readable only on the node's own machine.
     for entry in std::fs::read_dir(context.data_folder()).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("bowline.db.before-") {
@@ -123,6 +123,13 @@ async fn warn_about_restore_leftovers(context: &CommandContext, client: &Client,
                 entry.path().display()
             ));
         }
+    }
+    let upgrade_backups = context.data_folder().join(bowline_node::DataFolder::UPGRADE_BACKUPS_FOLDER);
+    if std::fs::read_dir(&upgrade_backups).is_ok_and(|mut entries| entries.next().is_some()) {
+        output::print_message(&format!(
+            "warning: an upgrade left a backup in {}, and erasure does not change it",
+            upgrade_backups.display()
+        ));
     }
     let Some(stream) = stream else { return };
     match unreferenced_files(client, stream.into()).await {

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use bowline_node::{Config, DataFolder, open_store};
+use bowline_node::{Config, DataFolder, open_and_upgrade_store};
 use bowline_store::{
     AppliedMigration, Diagnostics, LineStore, PostgresInspector, SqliteInspector, StoreError,
 };
 use bowline_terminal::exit::{CommandError, CommandExitCode};
+use bowline_terminal::output;
 
 use crate::operate::startup_errors::{data_folder_failure, store_open_failure};
 
@@ -29,8 +30,7 @@ impl DirectlyOpenedStore {
             None => Some(take()?),
             Some(_) => None,
         };
-        let database = folder.as_ref().map(DataFolder::database).unwrap_or_default();
-        let opened = open_store(&config.store, database, migrate).await;
+        let opened = Box::pin(open_and_upgrade_store(config, folder.as_ref(), migrate, &output::print_message)).await;
         let (store, applied) = opened.map_err(|error| store_open_failure(&error))?;
         if let Some(files) = bowline_node::open_archive(&config.archive).map_err(CommandError::usage)? {
             bowline_store::archive::attach(&store.engine(), files);

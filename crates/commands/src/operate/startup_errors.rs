@@ -48,7 +48,7 @@ pub(super) fn store_open_failure(error: &StoreOpenError) -> CommandError {
     }
     let next = match &error.cause {
         StoreError::NewerSchema { .. } => "install the newer version",
-        StoreError::NeedsMigration { .. } => "run `bowline migrate`; it does not create a backup",
+        StoreError::NeedsMigration { .. } => "run `bowline migrate`",
         StoreError::Full(_) => "free up disk space",
         _ if !error.is_embedded() => "check store.url (DATABASE_URL), and that the database is running",
         StoreError::Unfit(_) | StoreError::Internal(_) => DAMAGED_STORE_HINT,

@@ -8,6 +8,7 @@ pub(crate) mod plan;
 use std::time::Duration;
 
 use bowline_cluster::{NodeClusterStatus, PeerHealth, RebalanceStrategy};
+use bowline_runtime::STORAGE_LEVEL;
 
 use self::plan::{ObservedMember, RolloutStep, RolloutStepState};
 pub(crate) use self::plan::{RolloutPlan, RolloutPlanKind, RolloutPlanPhase};
@@ -62,11 +63,11 @@ impl CoordinatorMember {
                 Some(plan) if plan.is_active() && plan.canary.is_none() => {
                     plan.abort("cancelled by an operator".to_owned())
                 }
-                Some(plan) if !plan.reversible_steps().is_empty() => {
-                    plan.reversible_steps()
-                        .iter()
-                        .try_for_each(|step| self.require_readable_by(&step.from))?;
-                    plan.roll_back()
+                Some(plan) if !plan.reversible_steps().is_empty() => plan.roll_back(),
+                Some(plan) if plan.storage_level != STORAGE_LEVEL => {
+                    return Err(Error::conflict(
+                        "the storage level was raised, so only a backup can undo the upgrade; see docs/operations/upgrading.md",
+                    ));
                 }
                 _ => return Err(Error::conflict("there is no upgrade to roll back")),
             }

@@ -3,6 +3,7 @@
 //! Advancing is a pure function of the plan and the members' reports, so any leader resumes it. At most one node restarts at a
 //! time, and the leader goes last.
 
+use bowline_runtime::STORAGE_LEVEL;
 use bowline_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -102,6 +103,9 @@ pub struct RolloutPlan {
     pub problem: Option<String>,
     /// The steps of the previous upgrade, while it can still be rolled back.
     pub previous_upgrade: Vec<RolloutStep>,
+    /// The storage level at which the plan began; 0 if that was below 5.
+    #[serde(default)]
+    pub storage_level: u32,
 }
 
 /// A member as the leader sees it.
@@ -145,6 +149,7 @@ impl RolloutPlan {
             waiting_for: Vec::new(),
             problem: None,
             previous_upgrade: Vec::new(),
+            storage_level: STORAGE_LEVEL,
         }
     }
 
@@ -155,6 +160,10 @@ impl RolloutPlan {
 
     /// The steps that a rollback reverses.
     pub(super) fn reversible_steps(&self) -> Vec<RolloutStep> {
+        // The releases that it replaced cannot open the data any more.
+        if self.storage_level != STORAGE_LEVEL {
+            return Vec::new();
+        }
         if self.kind != RolloutPlanKind::Upgrade || self.canary.is_none() {
             return self.previous_upgrade.clone();
         }

@@ -81,7 +81,6 @@ async fn upgrade(
     if canary_secs > 30 * DAY_SECS {
         return Err(ApiError::field("canary_secs", "must be at most 30 days"));
     }
-    admin.member.require_readable_by(&version)?;
     admin.member.require_release_source()?;
     admin.member.start_plan(RolloutPlanKind::Upgrade, version.clone(), canary_secs).await?;
     audit_and_return_status(&admin, "cluster.upgrade_started", version).await

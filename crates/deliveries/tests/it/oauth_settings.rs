@@ -9,7 +9,6 @@ use bowline_deliveries::{
     ActionConfigChange, ActionValidationContext, AllowedTemplateVariables, Config, DeliveryService, MASK,
     SubmittedActionSettings, conceal_config,
 };
-use bowline_store::features::Feature;
 use bowline_types::TenantId;
 use serde_json::{Value, json};
 use uuid::Uuid;

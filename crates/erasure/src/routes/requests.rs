@@ -15,7 +15,6 @@ use bowline_store::Permission;
 use bowline_store::erasures::{
     self, ErasureSaveOutcome, ErasureStage, LegalHoldRecord, StoredErasureRequest,
 };
-use bowline_store::features::{self, Feature};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -100,9 +99,6 @@ pub(super) async fn create(
             Some(hold) => Err(legal_hold_error(hold)),
             None => Ok(Json(ErasureStatus { id: None, ..response })),
         };
-    }
-    if details.events.iter().any(|event| event.erases_payload && event.store_id == APPROVALS_STORE) {
-        features::require(&engine, Feature::APPROVAL_ERASURE).await?;
     }
     if let ErasureSaveOutcome::Held(hold) = erasures::save(&engine, request, planner.subjects).await? {
         return Err(legal_hold_error(&hold));

@@ -5,7 +5,6 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal};
-use bowline_store::features::{self, Feature};
 use bowline_store::{ApiKeyRecord, Permission, SequencerKeyRecord, key_successions};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::Hash;
@@ -145,9 +144,6 @@ pub(super) async fn create_api_key(
         _ if request.call_only => vec![Permission::Call],
         _ => vec![Permission::Read, Permission::Write],
     };
-    if request.call_only {
-        features::require(&api.line.store.engine(), Feature::CALL_KEYS).await?;
-    }
     let key = ApiKeySecret::generate(tenant_id)
         .map_err(|error| ApiError::new(Code::InternalError, error.to_string()).in_agents_format())?;
     let rate_limit = request.rate_limit;

@@ -7,7 +7,6 @@ use bowline_causation::calls::client_caller;
 use bowline_causation::{CausedBy, EventRef};
 use bowline_http::{ApiError, Principal};
 use bowline_store::Permission;
-use bowline_store::features::{self, Feature};
 use bowline_types::{Code, EventId, public_tenant};
 use bowline_ves::Envelope;
 use futures_util::future::try_join_all;
@@ -45,7 +44,6 @@ pub(super) async fn record_joins(
             format!("ends a chain of more than {CAUSES_MAX} steps; name an earlier step"),
         ));
     }
-    features::require(&api.line.store.engine(), Feature::STORY_CONTROL).await?;
     for chunk in envelopes.chunks(CONCURRENT_JOINS_MAX) {
         let joins: Vec<_> =
             chunk.iter().map(|envelope| api.journal.record_join(envelope, &caused_by)).collect();

@@ -129,7 +129,6 @@ fn event_log_routes() -> Routes<GatewayState> {
         .with(routes!(rewinds::status))
         .with(routes!(rewinds::accept))
         .with(routes!(upgrade::status))
-        .with(routes!(upgrade::finalize))
 }
 
 /// The health and metrics routes, which every process serves regardless of its roles.

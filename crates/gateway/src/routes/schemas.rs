@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::response::Response;
 use bowline_http::{
     AccessControl, ApiError, ItemResponse, JsonBody, LongWorkKind, PathParams, Principal, QueryStringParams,
-    QuotaDemand, ResponseBudget, StreamingClient, WriteCheck, check_features, data,
+    QuotaDemand, ResponseBudget, StreamingClient, WriteCheck, data,
 };
 use bowline_schemas::{NewSchema, SchemaRegistration, SchemaRegistrationError, SchemaValidationOutcome};
 use bowline_store::{Permission, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaStatus};
@@ -131,10 +131,9 @@ pub(super) async fn check(
     let new = new_schema(request, &principal)?;
     let permit = access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?;
     let work = async move {
-        let Some(features) = api.schemas.check_registration(&new).await.map_err(registration_error)? else {
+        if !api.schemas.check_registration(&new).await.map_err(registration_error)? {
             return Ok(WriteCheck::default());
-        };
-        check_features(&api.line.store.engine(), &features).await?;
+        }
         let (count, bytes) = api.schemas.usage(new.tenant_id).await?;
         let config = api.schemas.config();
         let quotas = vec![

@@ -60,7 +60,6 @@ const GATEWAY_PATHS: [&str; 68] = [
     "/api/v1/sequencer/keys/rotate",
     "/api/v1/sync/events",
     "/api/v1/upgrade",
-    "/api/v1/upgrade/finalize",
     "/api/v1/ves/commitments",
     "/api/v1/ves/commitments/{batch_id}",
     "/api/v1/ves/commitments/{batch_id}/check",

@@ -7,7 +7,6 @@
 use bowline_schemas::{NewSchema, SchemaRegistrationError, SchemaRegistry};
 use bowline_store::{
     InsertSchemaOutcome, SchemaCompatibility, SchemaRecord, SchemaStatus, StoreError, TenantSchemaQuota,
-    features,
 };
 use bowline_types::{SchemaId, TenantId, Timestamp};
 use serde::Deserialize;
@@ -144,11 +143,7 @@ async fn put(import: &ImportRun<'_>, schema: SchemaRecord) -> Result<Result<(), 
         created_by: None,
     };
     match registry.check_registration(&new).await {
-        Ok(used) => {
-            for feature in used.unwrap_or_default() {
-                features::require(&store.engine(), feature).await?;
-            }
-        }
+        Ok(_) => {}
         Err(SchemaRegistrationError::Store(error)) => return Err(error.into()),
         Err(error) => return Ok(Err(error.to_string())),
     }

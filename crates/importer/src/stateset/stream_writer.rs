@@ -191,7 +191,6 @@ impl StateSetStreamWriter {
             places.push(place);
         }
         let store = &import.line.store;
-        import.line.verifier.require_formats(&events).await?;
         // A hybrid event's second signature must be durable before the event is written.
         if !signatures.is_empty() {
             key_bundles::insert_signatures(&store.engine(), signatures).await?;

@@ -7,10 +7,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_http::{
     ApiError, AuditAction, ItemResponse, JsonBody, ListResponse, OrganizationPrincipal, PathParams,
-    QuotaDemand, WriteCheck, check_features, data,
+    QuotaDemand, WriteCheck, data,
 };
 use bowline_store::Permission;
-use bowline_store::features::{self, Feature};
 use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -114,9 +113,6 @@ pub(super) async fn put(
     let overlap_end = (overlap_micros > 0)
         .then(|| Timestamp::from_micros(state.line.clock.now().micros() + overlap_micros));
     let keys = SourceSharedKeys::replacing(before.map(|(keys, _)| keys), shared_key, overlap_end);
-    if keys.previous.is_some() {
-        features::require(&engine, Feature::INBOUND_ROTATION).await?;
-    }
     let sealed_key = state
         .key
         .seal(agent_id, &keys)
@@ -150,7 +146,6 @@ pub(super) async fn check(
     let tenant_id = member.require_single_organization(Permission::Admin)?;
     let engine = state.line.store.engine();
     validate(&name, &request)?;
-    check_features(&engine, &[Feature::INBOUND_SOURCES]).await?;
     let sources = tables::list(&engine, tenant_id, None).await?;
     let is_new = sources.iter().all(|source| source.name != name);
     let count = QuotaDemand::new(

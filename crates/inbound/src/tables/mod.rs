@@ -3,7 +3,6 @@
 //! Nothing is cached, so a changed or deleted source takes effect at once in every process.
 
 use bowline_runtime::RotatingKey;
-use bowline_store::features::{self, Feature};
 use bowline_store::sealed_columns::{ReencryptionStatements, SealedColumn};
 use bowline_store::sql::{decode, sql};
 use bowline_store::{Engine, Migration, StoreError, migrations};
@@ -57,7 +56,6 @@ pub(crate) async fn list(
 
 /// Creates or replaces a source. Returns `false` if the tenant already has [`SOURCES_MAX`] other sources.
 pub(crate) async fn put(engine: &Engine, source: InboundSourceRecord) -> Result<bool, StoreError> {
-    features::require(engine, Feature::INBOUND_SOURCES).await?;
     let upsert = "INSERT INTO inbound_sources (tenant_id, store_id, name, format, sealed_key)
          SELECT $1, $2, $3, $4, $5 WHERE (SELECT count(*) FROM inbound_sources WHERE tenant_id = $1 AND name <> $3) < $6
          ON CONFLICT (tenant_id, name) DO UPDATE

@@ -27,12 +27,11 @@ use super::files::{StoreSnapshotFuture, SubsystemFileCopies, copy_into};
 use super::{BackupError, SubsystemBackupStatus};
 use crate::disk::free_bytes;
 
-/// The names of the socket and of the folder for copies, both within the data folder.
-const SOCKET: &str = "bowline.sock";
+/// The socket in the data folder. The node sends one byte once its subsystems are paused, and the client replies
+/// with one byte once the store's snapshot is open.
+const SOCKET: &str = "backup.sock";
+/// The folder for copies in the data folder.
 const COPIES_FOLDER: &str = "copies";
-/// On this socket, the node first sends one byte once its subsystems are paused, and the client replies with
-/// one byte once the store's snapshot is open. Commands and nodes of earlier releases know only [`SOCKET`].
-const SNAPSHOT_SYNC_SOCKET: &str = "backup.sock";
 const PAUSED_SIGNAL: u8 = b'.';
 /// The longest socket path that works on every system.
 const PATH_BYTES_MAX: usize = 100;
@@ -66,24 +65,18 @@ impl FileCopyServer {
 
     /// Serves requests until shutdown begins.
     pub(crate) async fn run(self, shutdown: ShutdownSignal) -> Result<(), TaskError> {
-        let Some((cutting, legacy)) = self.listen(&shutdown).await else { return Ok(()) };
+        let Some(listener) = self.listen(&shutdown).await else { return Ok(()) };
         let mut copying: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
-            let accept = async {
-                tokio::select! {
-                    accepted = cutting.accept() => (accepted, true),
-                    accepted = legacy.accept() => (accepted, false),
-                }
-            };
             tokio::select! {
                 // Handle the end of a copy before the next connection, which would otherwise be rejected as
                 // busy.
                 biased;
                 () = shutdown.begun() => break,
                 Some(()) = copying.next() => {}
-                (accepted, has_cut) = accept => match accepted {
+                accepted = listener.accept() => match accepted {
                     Ok((stream, _)) if copying.is_empty() => {
-                        copying.push(Box::pin(self.serve_copy(stream, has_cut)));
+                        copying.push(Box::pin(self.serve_copy(stream)));
                     }
                     Ok((mut stream, _)) => {
                         let busy = "another copy is in use; try again later".to_owned();
@@ -97,25 +90,22 @@ impl FileCopyServer {
             }
         }
         // A socket that cannot be removed is replaced at the next start.
-        self.remove_sockets();
+        self.remove_socket();
         Ok(())
     }
 
-    fn remove_sockets(&self) {
-        for name in [SNAPSHOT_SYNC_SOCKET, SOCKET] {
-            drop(fs::remove_file(self.data.join(name)));
-        }
+    fn remove_socket(&self) {
+        drop(fs::remove_file(self.data.join(SOCKET)));
     }
 
-    /// Binds the sockets, retrying until that succeeds. Returns `None` if shutdown begins first.
-    async fn listen(&self, shutdown: &ShutdownSignal) -> Option<(UnixListener, UnixListener)> {
+    /// Binds the socket, retrying until that succeeds. Returns `None` if shutdown begins first.
+    async fn listen(&self, shutdown: &ShutdownSignal) -> Option<UnixListener> {
         let mut is_logged = false;
         loop {
             // Copies left by a killed process are useless, and only this process holds the folder.
             drop(fs::remove_dir_all(self.data.join(COPIES_FOLDER)));
-            self.remove_sockets();
-            let bind = |name| with_socket_path(&self.data, name, UnixListener::bind);
-            match bind(SNAPSHOT_SYNC_SOCKET).and_then(|cutting| Ok((cutting, bind(SOCKET)?))) {
+            self.remove_socket();
+            match with_socket_path(&self.data, UnixListener::bind) {
                 Ok(listener) => return Some(listener),
                 Err(error) if !is_logged => {
                     is_logged = true;
@@ -131,12 +121,10 @@ impl FileCopyServer {
     }
 
     /// Makes a copy and keeps it until the client disconnects.
-    async fn serve_copy(&self, mut stream: UnixStream, has_cut: bool) {
+    async fn serve_copy(&self, mut stream: UnixStream) {
         let cut = Box::pin(async {
-            if has_cut {
-                stream.write_u8(PAUSED_SIGNAL).await.map_err(BackupError::io(SNAPSHOT_SYNC_SOCKET))?;
-                stream.read_u8().await.map_err(BackupError::io(SNAPSHOT_SYNC_SOCKET))?;
-            }
+            stream.write_u8(PAUSED_SIGNAL).await.map_err(BackupError::io(SOCKET))?;
+            stream.read_u8().await.map_err(BackupError::io(SOCKET))?;
             Ok(())
         });
         let (response, copy) = match self.copy(cut).await {
@@ -187,19 +175,18 @@ impl FileCopyServer {
     }
 }
 
-/// Requests copies of the subsystems' files from the node that holds a data folder. With a node of an earlier
-/// release, `cut` does not run.
+/// Requests copies of the subsystems' files from the node that holds a data folder.
 pub(super) async fn request_file_copies(
     data: &Path,
     cut: StoreSnapshotFuture<'_>,
 ) -> Result<SubsystemFileCopies, BackupError> {
     let handover_error = |problem: String| BackupError::NotHandedOver { data: data.to_owned(), problem };
-    let connect = |name| with_socket_path(data, name, std::os::unix::net::UnixStream::connect);
-    let connected = connect(SNAPSHOT_SYNC_SOCKET).or_else(|_| connect(SOCKET)).and_then(|stream| {
+    let connected = with_socket_path(data, std::os::unix::net::UnixStream::connect).and_then(|stream| {
         stream.set_nonblocking(true)?;
         UnixStream::from_std(stream)
     });
     let mut stream = BufReader::new(connected.map_err(|error| handover_error(error.to_string()))?);
+    // A node that makes no copy responds without the signal.
     if stream.fill_buf().await.map_err(|error| handover_error(error.to_string()))?.first()
         == Some(&PAUSED_SIGNAL)
     {
@@ -233,15 +220,14 @@ async fn write_response(stream: &mut UnixStream, response: &FileCopyResponse) {
 /// Runs `work` with the socket's path. Systems limit its length, so a long path is given relative to the open folder.
 fn with_socket_path<T>(
     data: &Path,
-    name: &str,
     work: impl FnOnce(PathBuf) -> io::Result<T>,
 ) -> io::Result<T> {
-    let path = data.join(name);
+    let path = data.join(SOCKET);
     if path.as_os_str().len() <= PATH_BYTES_MAX {
         return work(path);
     }
     let folder = File::open(data)?;
-    work(PathBuf::from(format!("/proc/self/fd/{}/{name}", folder.as_raw_fd())))
+    work(PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd())))
 }
 
 #[cfg(test)]

@@ -99,6 +99,11 @@ pub async fn prune(
     Ok(removed)
 }
 
+/// Removes one backup.
+pub(crate) async fn remove(destination: &BackupStorageLocation, id: &BackupId) -> Result<(), BackupError> {
+    destination.remove(id, MANIFEST_FILE).await
+}
+
 /// The manifest of the named backup, or of the newest.
 pub(super) async fn find(
     destination: &BackupStorageLocation,

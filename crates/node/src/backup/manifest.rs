@@ -16,14 +16,8 @@ use crate::data::DataFolder;
 
 /// The manifest's name; a backup without it does not exist.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
-/// The format versions of a backup without and with subsystem files. They differ because a build that knows
-/// only the first would lose those files.
-const FORMAT_VERSION: u32 = 1;
-const FORMAT_WITH_FILES: u32 = 2;
-/// The format of a backup with the chain's files, which readers of format 2 do not know.
-const FORMAT_WITH_CHAIN: u32 = 3;
-/// The format of an encrypted backup, which earlier readers would report as damaged.
-const FORMAT_ENCRYPTED: u32 = 4;
+/// The format version of new backups. Versions 1 to 3 are subsets of it.
+const FORMAT_VERSION: u32 = 4;
 /// The suffix of an encrypted file's name.
 pub(super) const AGE_SUFFIX: &str = ".age";
 /// The format of the time in an ID. It has millisecond precision and sorts chronologically.
@@ -90,8 +84,7 @@ impl<'de> Deserialize<'de> for BackupId {
 /// Describes the contents of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupManifest {
-    /// The format version: 1 by default, 2 with the agents' files, 3 with the chain's files, and 4 if the
-    /// backup is encrypted.
+    /// The format version.
     pub format_version: u32,
     /// The backup's name.
     pub id: BackupId,
@@ -220,20 +213,10 @@ impl BackupManifest {
         }
     }
 
-    /// Records the subsystems that were asked for their files, adds those files, and updates the format
-    /// version.
+    /// Records the subsystems that were asked for their files, and adds those files.
     pub(super) fn add_subsystem_files(&mut self, parts: Vec<SubsystemBackupStatus>, files: Vec<BackupFile>) {
-        if !files.is_empty() {
-            self.format_version = FORMAT_WITH_FILES;
-        }
         self.parts = parts;
         self.files.extend(files);
-        if self.included_subsystems().contains("chain") {
-            self.format_version = FORMAT_WITH_CHAIN;
-        }
-        if self.is_encrypted() {
-            self.format_version = FORMAT_ENCRYPTED;
-        }
     }
 
     /// Parses a manifest and checks that it belongs to the backup `id`.
@@ -246,12 +229,12 @@ impl BackupManifest {
         let manifest_error = |problem: String| BackupError::Manifest { id: id.to_string(), problem };
         let ManifestFormatVersion { format_version } =
             serde_json::from_slice(bytes).map_err(|e| manifest_error(e.to_string()))?;
-        if format_version > FORMAT_ENCRYPTED {
+        if format_version > FORMAT_VERSION {
             return Err(BackupError::Newer(format!(
-                "{id} has format version {format_version}; this bowline supports up to {FORMAT_ENCRYPTED}"
+                "{id} has format version {format_version}; this bowline supports up to {FORMAT_VERSION}"
             )));
         }
-        if format_version < FORMAT_VERSION {
+        if format_version == 0 {
             return Err(manifest_error(format!("format version {format_version} is invalid")));
         }
         let manifest: Self = serde_json::from_slice(bytes).map_err(|e| manifest_error(e.to_string()))?;
@@ -346,8 +329,7 @@ mod tests {
             file("x.gz", BackupFileRole::Part { part: part.to_owned(), path: path.to_owned() })
         };
         manifest.add_subsystem_files(Vec::new(), vec![of_part("agents", "code/x.wasm")]);
-        let parsed = parse(&manifest).unwrap();
-        assert_eq!((parsed.format_version, &parsed), (2, &manifest));
+        assert_eq!(parse(&manifest).unwrap(), manifest);
         for (part, path) in
             [("agents", "../admin.key"), ("agents", "/x"), ("agents", ""), ("bowline.db", "x")]
         {

@@ -40,6 +40,7 @@ pub use self::destination::{BackupDestinationOptions, BackupStorageLocation};
 pub use self::error::BackupError;
 pub use self::files::{SubsystemFileSource, audit_files};
 pub(crate) use self::handover::FileCopyServer;
+pub(crate) use self::keep::remove;
 pub use self::keep::{list, newest, prune};
 pub use self::manifest::{
     BackupFile, BackupFileRole, BackupId, BackupManifest, BackupStreamHead, SubsystemBackupStatus,

@@ -33,6 +33,8 @@ pub struct BackupConfig {
     pub identity_file: Option<PathBuf>,
     /// Start on a restored store without the keys that it was used with. Set it for one start, and only if those keys are lost.
     pub accept_new_keys: bool,
+    /// The storage level to which the data may be raised without writing a backup first, because you already have one.
+    pub taken_for_level: Option<u32>,
 }
 
 impl Default for BackupConfig {
@@ -49,6 +51,7 @@ impl Default for BackupConfig {
             recipients: Vec::new(),
             identity_file: None,
             accept_new_keys: false,
+            taken_for_level: None,
         }
     }
 }

@@ -80,7 +80,6 @@ pub(super) const ENVIRONMENT: &[EnvironmentVariableMapping] = &[
     variable_mapping("CACHE_SCHEMA_TTL_SECS", "schemas.cached_secs"),
     variable_mapping("REQUEST_TIMEOUT_SECS", "line.limits.request_secs_max"),
     variable_mapping("MAX_BODY_SIZE_BYTES", "line.limits.body_bytes_max"),
-    variable_mapping("BOWLINE_ATTESTATION_VERSION", "line.attestation_version"),
     variable_mapping("REQUIRE_SIGNED_EXECUTION_CONTROLS", "line.require_signed_execution_controls"),
     variable_mapping("BOWLINE_STATESET_RESPONSES", "api.stateset_responses"),
     variable_mapping("MAX_EVENTS_PER_BATCH", "line.limits.batch_events_max"),
@@ -151,6 +150,7 @@ pub(super) const ENVIRONMENT: &[EnvironmentVariableMapping] = &[
     variable_mapping("BOWLINE_BACKUP_RECIPIENTS", "backup.recipients"),
     variable_mapping("BOWLINE_BACKUP_IDENTITY_FILE", "backup.identity_file"),
     variable_mapping("BOWLINE_ACCEPT_NEW_KEYS", "backup.accept_new_keys"),
+    variable_mapping("BOWLINE_BACKUP_TAKEN_FOR_LEVEL", "backup.taken_for_level"),
 ];
 
 /// The variables that this binary reads, each with the setting that it maps to. A chain's settings have their

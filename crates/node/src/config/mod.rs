@@ -344,9 +344,6 @@ impl Config {
                     .to_owned(),
             );
         }
-        if !matches!(self.line.attestation_version, 2 | 3) {
-            problems.push("line.attestation_version must be 2 or 3".to_owned());
-        }
         if self.line.bulky_share_percent > 100 {
             problems.push("line.bulky_share_percent must be 1 to 100".to_owned());
         }

@@ -218,9 +218,9 @@ mod tests {
     }
 
     #[test]
-    fn feature_level_check_lists_every_database_application_name() {
+    fn the_check_for_connected_nodes_lists_every_database_application_name() {
         for name in application_names() {
-            assert!(bowline_store::features::APPLICATION_NAMES.contains(&name), "{name}");
+            assert!(bowline_store::storage_level::APPLICATION_NAMES.contains(&name), "{name}");
         }
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bowline_runtime::async_trait;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
-use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};
 use bowline_store::{
     AgentKeyChange, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, DescendantKeyPolicy, LineStore,
@@ -193,7 +192,6 @@ impl KeyCarryOver {
         if !keys.is_empty() && keys.iter().all(|key| key.public_key != succession.previous_key.to_bytes()) {
             return Ok(());
         }
-        features::record(&engine, Feature::KEY_ROTATION).await?;
         self.0
             .register_sequencer_key(
                 sequencer_id,

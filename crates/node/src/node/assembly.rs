@@ -86,7 +86,7 @@ impl NodeCore {
             host;
         let roles = config.roles;
         let signer =
-            register_signer(sequencer, config.line.attestation_version > 2, store.as_ref(), clock.as_ref())
+            register_signer(sequencer, store.as_ref(), clock.as_ref())
                 .await?;
         let schemas = SchemaRegistry::new(config.schemas.clone(), Arc::clone(&store), Arc::clone(&clock));
         let mut line_config = config.line.clone();
@@ -336,7 +336,6 @@ impl PayloadValidator for ClientEventCheck {
 /// Registers the sequencer's key in the store, so that its receipts can be verified.
 async fn register_signer(
     sequencer: (Uuid, SecretKey),
-    shared_attestations: bool,
     store: &dyn LineStore,
     clock: &dyn Clock,
 ) -> Result<Arc<SequencerSigner>, Error> {
@@ -352,6 +351,5 @@ async fn register_signer(
         );
     }
     let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;
-    let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
-    Ok(Arc::new(if shared_attestations { signer } else { signer.with_individual_attestations() }))
+    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
 }

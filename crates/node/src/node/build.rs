@@ -26,9 +26,9 @@ use crate::continuity::{ContinuityStartup, DatabaseContinuity};
 use crate::data::{DataFolder, DataFolderError};
 use crate::disk::DiskMonitor;
 use crate::process::ProcessMetrics;
-use crate::store::open_store;
 use crate::subsystem_list;
 use crate::traces::TraceExporter;
+use crate::upgrade::open_and_upgrade_store;
 
 impl Node {
     /// Validates the settings, locks the data folder, opens the store, builds the subsystems and binds the
@@ -62,8 +62,9 @@ impl Node {
         crate::metrics::declare();
         DiskMonitor::free_space_for_startup(&data);
         config.store.application_name = Some(config.application_name());
+        let notify = |notice: &str| tracing::warn!(component = "node", "{notice}");
         let (store, applied) =
-            open_store(&config.store, data.database(), config.store.migrate_on_startup).await?;
+            Box::pin(open_and_upgrade_store(&config, Some(&data), config.store.migrate_on_startup, &notify)).await?;
         if let Some(files) =
             crate::open_archive(&config.archive).map_err(|problem| ConfigError::Problems(vec![problem]))?
         {

@@ -12,7 +12,6 @@ use bowline_gateway::responses::{NodeKeyRotation, NodeKeyState};
 use bowline_http::ApiError;
 use bowline_runtime::{ShutdownSignal, async_trait};
 use bowline_store::Engine;
-use bowline_store::features::{self, Feature};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};
 use bowline_store::sealed_columns::{ReencryptionPassCounts, SealedColumn};
 use bowline_types::Code;
@@ -45,7 +44,6 @@ pub(super) struct NodeKeyRotator {
     line: bowline_line::EventLogHandle,
     engine: Engine,
     columns: Vec<SealedColumn>,
-    shares_attestations: bool,
     mismatches: Vec<String>,
 }
 
@@ -63,7 +61,6 @@ impl NodeKeyRotator {
             engine: line.store.engine(),
             line,
             columns,
-            shares_attestations: config.line.attestation_version > 2,
         });
         for kind in KINDS {
             let Some(lineage) = rotator.refresh(kind).await? else { continue };
@@ -135,8 +132,7 @@ impl NodeKeyRotator {
             .store
             .register_sequencer_key(sequencer_id, key.public().to_bytes(), self.line.clock.now())
             .await?;
-        let signer = SequencerSigner { sequencer_id, key_version: record.key_version, key };
-        Ok(Arc::new(if self.shares_attestations { signer } else { signer.with_individual_attestations() }))
+        Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
     }
 
     async fn announce(
@@ -149,7 +145,6 @@ impl NodeKeyRotator {
                 format!("a store allows at most {ROTATIONS_MAX} rotations of the {} key", kind.as_str());
             return Err(ApiError::new(Code::InvalidRequestBody, message));
         }
-        features::require(&self.engine, Feature::KEY_ROTATION).await?;
         let generated = self.keyring.lock().await.generate(&self.engine, kind, previous);
         let rotation = generated.map_err(|error| api_error(error.into()))?;
         self.store(kind, rotation).await

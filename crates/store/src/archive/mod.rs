@@ -28,7 +28,6 @@ pub use self::reader::{attach, erasure_record, files, has_current_erasures, veri
 use self::segment::SegmentContents;
 pub use self::segment::{Segment, compress};
 pub use self::upload::PreparedUpload;
-use crate::features::{self, Feature};
 use crate::postgres::error::to_store_error;
 use crate::sql::{decode, single_row};
 use crate::{
@@ -152,9 +151,6 @@ pub async fn segment_totals(engine: &Engine, stream: StreamId) -> Result<(u64, u
 
 /// Replaces the policy of a stream that has events.
 pub async fn set_policy(engine: &Engine, stream: StreamId, policy: ArchivalPolicy) -> Result<(), StoreError> {
-    if policy != ArchivalPolicy::default() {
-        features::require(engine, Feature::ARCHIVE).await?;
-    }
     catalog::upsert_stream_columns(
         engine,
         stream,
@@ -201,7 +197,6 @@ pub async fn file_names(engine: &Engine, stream: StreamId) -> Result<Vec<String>
 
 /// Records a segment before its upload, so that no crash leaves a file that an erasure would miss.
 pub async fn begin_segment(engine: &Engine, lease: Lease, segment: Segment) -> Result<(), StoreError> {
-    features::require(engine, Feature::ARCHIVE).await?;
     let recorded = engine.transact(move |tx| {
         Box::pin(async move {
             tx.hold_lease(&lease).await?;

@@ -4,7 +4,6 @@
 use bowline_types::TenantId;
 
 use super::ArchivalPolicy;
-use crate::features::{self, Feature};
 use crate::sql::sql;
 use crate::{Engine, StoreError, shared_records};
 
@@ -34,7 +33,6 @@ pub async fn set_organization_policy(
     if policy == ArchivalPolicy::default() {
         return sql("DELETE FROM shared_records WHERE name = $1").bind(name).write(engine).await.map(drop);
     }
-    features::require(engine, Feature::ORGANIZATION_ARCHIVE).await?;
     let upsert =
         sql("INSERT INTO shared_records VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = $2");
     upsert.bind(name).bind(serde_json::json!(policy).to_string()).write(engine).await.map(drop)

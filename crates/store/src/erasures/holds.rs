@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{EntityRef, HOLD_CHANGES};
-use crate::features::{self, Feature};
 use crate::sql::{Dialect, SqlRow, Statement, StatementError, decode, sql};
 use crate::{Engine, StoreError, Tx};
 
@@ -73,7 +72,6 @@ pub async fn place_hold(engine: &Engine, hold: &LegalHoldRecord) -> Result<bool,
     let json = serde_json::to_string(hold).map_err(|error| StoreError::Internal(error.to_string()))?;
     let stream = hold.stream;
     let id = hold.id;
-    features::require(engine, Feature::ERASURE).await?;
     let insert = sql("INSERT INTO legal_holds (tenant_id, store_id, hold_id, details)
          SELECT $1, $2, $3, $4 WHERE (SELECT count(*) FROM legal_holds WHERE tenant_id = $1) < $5");
     run_under_tenant_lock(
@@ -97,7 +95,6 @@ pub async fn reinstate_hold(engine: &Engine, hold: &LegalHoldRecord) -> Result<(
     let stream = hold.stream;
     let id = hold.id;
     let json = serde_json::json!(hold).to_string();
-    features::record(engine, Feature::ERASURE).await?;
     let insert = sql("INSERT INTO legal_holds SELECT $1, $2, $3, $4
          WHERE NOT EXISTS (SELECT 1 FROM released_holds WHERE hold_id = $3) ON CONFLICT DO NOTHING");
     run_under_tenant_lock(engine, stream, vec![insert.bind_stream(stream).bind(id).bind(json)])

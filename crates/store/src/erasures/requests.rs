@@ -6,7 +6,6 @@ use bowline_types::{EventId, StreamId, Timestamp};
 use uuid::Uuid;
 
 use super::{ErasureSubject, LegalHoldRecord, REQUEST_CHANGES, holds};
-use crate::features::{self, Feature};
 use crate::sql::{SqlRow, StatementError, by_engine, decode, sql};
 use crate::{Engine, StoreError, Tx};
 
@@ -79,7 +78,6 @@ pub async fn save(
     request: StoredErasureRequest,
     added: Vec<ErasureSubject>,
 ) -> Result<ErasureSaveOutcome, StoreError> {
-    features::require(engine, Feature::ERASURE).await?;
     engine.transact(move |tx| Box::pin(async move { write(tx, &request, &added).await })).await
 }
 
@@ -89,7 +87,6 @@ pub async fn reinstate(
     request: StoredErasureRequest,
     subjects: Vec<ErasureSubject>,
 ) -> Result<(), StoreError> {
-    features::record(engine, Feature::ERASURE).await?;
     let saved = engine.transact(move |tx| {
         tx.raise_epoch(REQUEST_CHANGES);
         Box::pin(async move { upsert(tx, &request, &subjects).await })

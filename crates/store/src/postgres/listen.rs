@@ -4,7 +4,6 @@
 //! A notification carries a stream and its head, or a kind and its epoch. It is only a hint and may be lost.
 //! All waiters are therefore woken after every disconnection, and the epochs are also polled once per second.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_types::{StoreId, StreamId, TenantId};
@@ -13,7 +12,6 @@ use sqlx::postgres::{PgListener, PgNotification};
 
 use super::guard::DatabaseAvailabilityGuard;
 use crate::changes::postgres as changes;
-use crate::features::FeatureGate;
 use crate::{ChangeEpochs, StreamHeadNotifier};
 
 /// The notification channel that announces stream growth.
@@ -33,10 +31,9 @@ pub(crate) async fn listen(
     tail: StreamHeadNotifier,
     changes: ChangeEpochs,
     guard: DatabaseAvailabilityGuard,
-    features: Arc<FeatureGate>,
 ) {
     tokio::join!(
-        listen_with_reconnect(&pool, &tail, &changes, &guard, &features),
+        listen_with_reconnect(&pool, &tail, &changes, &guard),
         poll_epochs(&pool, &changes, &guard)
     );
 }
@@ -60,16 +57,11 @@ async fn listen_with_reconnect(
     tail: &StreamHeadNotifier,
     changes: &ChangeEpochs,
     guard: &DatabaseAvailabilityGuard,
-    features: &FeatureGate,
 ) {
-    let mut is_reconnecting = false;
     while !pool.is_closed() {
         let retirement = guard.wait_for_retirement();
         match PgListener::connect_with(pool).await {
             Ok(listener) => {
-                if std::mem::replace(&mut is_reconnecting, true) {
-                    features.record_disconnection();
-                }
                 let ended = tokio::select! {
                     ended = receive_notifications(listener, tail, changes) => ended,
                     // A standby sends no notifications of the primary's writes.
@@ -85,7 +77,6 @@ async fn listen_with_reconnect(
             }
             Err(error) => tracing::debug!(component = "store", %error, "No notifications yet"),
         }
-        features.record_disconnection();
         tail.wake_all();
         tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
     }

@@ -14,6 +14,7 @@ pub(crate) mod guard;
 mod leftovers;
 mod libpq;
 pub(crate) mod listen;
+pub(crate) mod nodes;
 mod passfile;
 pub(crate) mod pool;
 pub(crate) mod reading;
@@ -47,7 +48,6 @@ use crate::archive::SegmentReader;
 use crate::continuity::ContinuityGate;
 use crate::events::postgres::append::AppendContention;
 use crate::events::prepared::UnwrittenBatches;
-use crate::features::FeatureGate;
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error, declare};
 use crate::migrations::{AppliedMigration, DatabaseSchema};
 use crate::{ChangeEpochs, Engine, LineStore, StoreError, StreamHeadNotifier};
@@ -144,7 +144,6 @@ pub struct PostgresStoreState {
     pub(crate) append_write_slot: CachedConnectionSlot,
     growth: StreamGrowthNotifier,
     pub(crate) archive: Arc<SegmentReader>,
-    pub(crate) features: Arc<FeatureGate>,
     pub(crate) continuity: Arc<ContinuityGate>,
     /// Whether this is the view of [`PostgresStore::bypassing_gate`].
     is_bypass: bool,
@@ -249,13 +248,11 @@ impl PostgresStore {
         let tail = StreamHeadNotifier::default();
         let changes = ChangeEpochs::default();
         crate::changes::postgres::load(&pool, &changes).await.map_err(|e| to_store_error(&e))?;
-        let features = Arc::<FeatureGate>::default();
         let listener = bowline_runtime::spawn(listen::listen(
             pool.clone(),
             tail.clone(),
             changes.clone(),
             guard.clone(),
-            Arc::clone(&features),
         ));
         let renewal = bowline_runtime::spawn(sessions.clone().renew_certificates(pool.clone()));
         let watch = bowline_runtime::spawn(guard.clone().watch(sessions.clone()));
@@ -292,7 +289,6 @@ impl PostgresStore {
             append_write_slot: CachedConnectionSlot::new(guard.clone()),
             growth,
             archive: Arc::default(),
-            features,
             continuity,
             is_bypass: false,
             tail,

@@ -13,17 +13,12 @@ use uuid::Uuid;
 use super::MIGRATION_LOCK;
 use super::error::to_store_error;
 use super::guard::DatabaseAvailabilityGuard;
-use super::listen::CHANNEL;
 use super::sessions::PostgresSessionFactory;
 use crate::StoreError;
 use crate::migrations::{AppliedMigration, DatabaseSchema, MigrationHistory};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The sessions of a node that has just stopped take a moment to end, so the check is repeated for up to two
-/// seconds.
-const DISCONNECT_CHECKS_MAX: u32 = 20;
-const DISCONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The IDs under which this process has requested leases.
 pub(crate) type LeaseHolders = Arc<Mutex<BTreeSet<Uuid>>>;
@@ -111,7 +106,7 @@ async fn migrate_locked(
     let known = schema.without_compatible(&run.await.map_err(|e: sqlx::Error| to_store_error(&e))?);
     let pending = schema.pending(&known, apply)?;
     if schema.breaks_running_nodes(&known) {
-        require_no_nodes(&mut transaction).await?;
+        super::nodes::require_none(&mut transaction).await?;
     }
     let lacks_epochs = super::leftovers::move_leftovers_aside(&mut transaction, schema, &known).await?;
     let mut applied = Vec::new();
@@ -159,27 +154,3 @@ pub(crate) async fn history(connection: &mut PgConnection) -> sqlx::Result<Migra
     Ok(versions.into_iter().collect())
 }
 
-/// Fails while a node is connected. In every release, a node has one session that listens for new events.
-async fn require_no_nodes(connection: &mut PgConnection) -> Result<(), StoreError> {
-    let mut nodes: Vec<String> = Vec::new();
-    for _ in 0..DISCONNECT_CHECKS_MAX {
-        // A transaction otherwise keeps seeing the sessions that it saw first.
-        sqlx::raw_sql("SELECT pg_stat_clear_snapshot()")
-            .execute(&mut *connection)
-            .await
-            .map_err(|e| to_store_error(&e))?;
-        let listeners = sqlx::query_scalar(
-            "SELECT application_name || ' at ' || coalesce(host(client_addr), 'a local socket') FROM pg_stat_activity
-             WHERE datname = current_database() AND query LIKE 'LISTEN %' || $1 || '%' ORDER BY 1 LIMIT 10",
-        );
-        nodes = listeners.bind(CHANNEL).fetch_all(&mut *connection).await.map_err(|e| to_store_error(&e))?;
-        if nodes.is_empty() {
-            return Ok(());
-        }
-        tokio::time::sleep(DISCONNECT_INTERVAL).await;
-    }
-    Err(StoreError::Unavailable(format!(
-        "migrating it would break the older nodes that still use it ({}); stop them first, see docs/operations/upgrading.md",
-        nodes.join(", ")
-    )))
-}

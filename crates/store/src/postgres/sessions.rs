@@ -130,7 +130,7 @@ impl PostgresSessionFactory {
             interval_secs = liveness::PROBE_INTERVAL.as_secs(),
             probes = liveness::PROBES_MAX,
             silence_ms = liveness::SILENCE_MAX.as_millis(),
-            report_level = crate::features::report_level_sql(),
+            report_level = super::nodes::report_level_sql(),
         );
         Ok(Self {
             relay: Arc::new(open_relay(url, application_name, liveness::SILENCE_MAX)?),

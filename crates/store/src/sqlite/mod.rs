@@ -30,7 +30,6 @@ use crate::continuity::ContinuityGate;
 use crate::engine::GroupCommit;
 use crate::events::prepared::UnwrittenBatches;
 use crate::events::sqlite::id_filter::EventIdFilter;
-use crate::features::{FEATURES_SINCE, FeatureGate, record_prior_usage_on_sqlite};
 use crate::migrations::{AppliedMigration, DatabaseSchema, MigrationHistory};
 use crate::{ChangeEpochs, Engine, LineStore, StoreError, StreamHeadNotifier, WriteGate, metrics};
 
@@ -93,7 +92,6 @@ pub struct SqliteStoreState {
     pub(crate) unwritten: UnwrittenBatches,
     pub(crate) id_filter: EventIdFilter,
     pub(crate) archive: Arc<SegmentReader>,
-    pub(crate) features: Arc<FeatureGate>,
     pub(crate) continuity: Arc<ContinuityGate>,
     pub(crate) tail: StreamHeadNotifier,
     pub(crate) changes: ChangeEpochs,
@@ -138,7 +136,6 @@ impl SqliteStore {
             unwritten,
             id_filter,
             archive,
-            features: Arc::default(),
             continuity: Arc::default(),
             tail,
             changes,
@@ -246,10 +243,6 @@ fn migrate(
                      version INTEGER PRIMARY KEY, name TEXT NOT NULL, applied_at TEXT NOT NULL) STRICT",
             )
             .and_then(|()| transaction.execute_batch(migration.sqlite))
-            .and_then(|()| match migration.version {
-                FEATURES_SINCE => record_prior_usage_on_sqlite(&transaction, schema.database_version(&known)),
-                _ => Ok(()),
-            })
             .and_then(|()| {
                 transaction.execute(
                     "INSERT INTO schema_migrations (version, name, applied_at)

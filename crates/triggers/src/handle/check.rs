@@ -1,9 +1,8 @@
 //! Validates a trigger before it is written. The check operations run the same validation without writing.
 //!
-//! A check does not record the use of any feature in the store, and does not reserve any quota.
+//! A check does not reserve any quota.
 
-use bowline_http::{QuotaDemand, WriteCheck, check_features};
-use bowline_store::features::Feature;
+use bowline_http::{QuotaDemand, WriteCheck};
 use bowline_types::TenantId;
 use uuid::Uuid;
 
@@ -84,7 +83,6 @@ impl Handle {
         let bytes = if is_exempt {
             rules::trigger_memory_bytes(record).unwrap_or(0)
         } else {
-            check_features(&self.store().engine(), &features_of(record)).await?;
             rules::trigger_memory_bytes(record).map_err(TriggerError::Invalid)?
         };
         let usage = tenant_usage(self.store(), record.tenant_id, record.trigger_id).await?;
@@ -110,15 +108,3 @@ impl Handle {
     }
 }
 
-pub(super) fn features_of(record: &TriggerRecord) -> Vec<Feature> {
-    let mut used: Vec<_> = record.actions.iter().flat_map(|action| action.features()).collect();
-    used.extend(rules::reads_nested_fields(record).then_some(Feature::NESTED_FIELDS));
-    used.extend(rules::signer::has_signed_by(record).then_some(Feature::SIGNED_BY));
-    // Search the text, because the setting can be at any depth of a condition group. A false match on a value
-    // that contains the setting's name only raises the feature level earlier than necessary.
-    let mut configs = record.conditions.iter().filter_map(|condition| condition.config.as_deref());
-    used.extend(
-        configs.any(|config| config.contains(rules::PER_AGENT)).then_some(Feature::SHARED_CONDITION_STATE),
-    );
-    used
-}

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use bowline_causation::{ActionError, ActionKind, EvmLog};
 use bowline_deliveries::tables::{JobFilter, NewJob, control};
-use bowline_store::features::{self, Feature};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::EventId;
 use uuid::Uuid;
@@ -34,13 +33,9 @@ impl MatchingContext {
             return Ok(());
         }
         let Some(log) = EvmLog::from_event(event) else { return Ok(()) };
-        match features::require(&self.store.engine(), Feature::LOG_PAYMENTS).await {
-            Err(StoreError::UpgradeIncomplete(_)) => return Ok(()),
-            result => result?,
-        }
         let position = log.position(self.store.as_ref(), event).await?;
         for job in jobs {
-            // Version 0.3.0 derived payment IDs from the occurrence. Such payments keep their IDs.
+            // A stored payment may have an ID that derives from the occurrence. It keeps that ID, or it would be made twice.
             if !is_payment(job)
                 || self.load_job(job.job_id).await?.is_some()
                 || self.has_signed_transaction(job).await?

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use bowline_causation::ActionKind;
 use bowline_http::{ApiError, ItemResponse, JsonBody, OrganizationPrincipal, data};
-use bowline_store::{Permission, StoreError, features};
+use bowline_store::{Permission, StoreError};
 use bowline_types::{StoreId, StreamId, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -63,7 +63,6 @@ pub(super) async fn announce(
         }
         list.offset += u64::from(PAGE_TRIGGERS);
     }
-    features::require(&state.line.store.engine(), features::Feature::IMPORT_MARKS).await?;
     let announced =
         state.journal.announce_import(StreamId::new(tenant_id, import.store_id), import.created_until).await;
     announced.map_err(|error| StoreError::Unavailable(error.to_string()))?;

@@ -66,18 +66,6 @@ pub(super) fn compile(
     }))
 }
 
-/// Whether a trigger has the condition at any depth.
-pub(crate) fn has_signed_by(record: &TriggerRecord) -> bool {
-    fn contains_signed_by(node: &ConditionNode) -> bool {
-        match node {
-            ConditionNode::All(nodes) | ConditionNode::Any(nodes) => nodes.iter().any(contains_signed_by),
-            ConditionNode::Not(inner) => contains_signed_by(inner),
-            ConditionNode::Test(test) => test.field == SIGNER_FIELD,
-            ConditionNode::Average(_) | ConditionNode::Rate(_) => false,
-        }
-    }
-    root_conditions(record.registry.as_deref(), &record.conditions).iter().any(contains_signed_by)
-}
 
 /// Returns one of the node's own event types that the conditions select without checking the signer.
 pub(crate) fn unguarded_type(registry: Option<&str>, conditions: &[ConditionRecord]) -> Option<String> {

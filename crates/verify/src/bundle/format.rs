@@ -13,24 +13,15 @@ use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-pub const FORMAT: &str = "bowline-proof-bundle/1";
-
-/// The format of a bundle with an erased event, which an older verifier would report as tampering.
-pub const ERASURE_FORMAT: &str = "bowline-proof-bundle/2";
-
-/// The format of a bundle with a checkpoint, restore records, erased approvals, named actions' calls, clients' joined events or passkeys.
-pub const RESTORE_FORMAT: &str = "bowline-proof-bundle/3";
-
-/// The format of a bundle with a prepared request, a definition or an erasure proof. An older verifier would report its call as not approved.
-pub const PREPARED_FORMAT: &str = "bowline-proof-bundle/4";
+/// The format of new bundles. Versions 1 to 3 have the same rules, and lack some optional members.
+pub const FORMAT: &str = "bowline-proof-bundle/4";
 
 /// A story with everything that is needed to verify it offline.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ProofBundle)]
 pub struct Bundle {
-    /// `bowline-proof-bundle/1`; `/2` if a payload was erased; `/3` if it has restore records, calls, joined events or a checkpoint;
-    /// `/4` if it has definitions or erasure proofs.
+    /// `bowline-proof-bundle/4`.
     pub format: String,
     /// The list of steps, with the keys, commitments and anchors.
     #[schema(value_type = Object)]

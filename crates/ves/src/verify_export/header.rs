@@ -4,7 +4,7 @@ use bowline_types::StreamId;
 use serde::Deserialize;
 
 use crate::export::{
-    ERASURE_PROOF_EXPORT_VERSION, EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, WireExportHeader,
+    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, WireExportHeader,
 };
 use crate::succession::KeySuccession;
 
@@ -16,7 +16,7 @@ pub(super) fn parse_header(text: &str) -> Result<(u32, ExportHeader, Vec<KeySucc
         bowline_export: u32,
     }
     let ExportVersionMarker { bowline_export } = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    if !(EXPORT_VERSION..=ERASURE_PROOF_EXPORT_VERSION).contains(&bowline_export) {
+    if !(1..=EXPORT_VERSION).contains(&bowline_export) {
         return Err(format!("format version {bowline_export}; this verifier supports 1 to 5"));
     }
     let wire: WireExportHeader = serde_json::from_str(text).map_err(|e| e.to_string())?;

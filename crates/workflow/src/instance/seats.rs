@@ -55,7 +55,6 @@ impl Instance {
     pub(super) fn reassign(&mut self, approvers: &[Named], rules: Option<&BTreeSet<usize>>) {
         self.reassigned_to = approvers.to_vec();
         self.reassigned_rules = rules.cloned();
-        self.uses_extensions = true;
         let Some(rules) = rules else { return };
         self.votes.retain_mut(|vote| {
             let unlisted = std::mem::take(&mut vote.unlisted);

@@ -223,8 +223,6 @@ impl Instance {
         let transitions = &self.definition.transitions;
         let mut rules = self.matching_rules(to_state, voter)?;
         rules.retain(|index| record.wallet.is_some() || !transitions[*index].needs_wallet);
-        self.uses_extensions |=
-            rules.iter().any(|index| self.violates_separation_of_duties(&transitions[*index], voter));
         // A person's new vote replaces their earlier one.
         self.votes.retain(|vote| !voter.is_among(&vote.people));
         let has_quorum =

@@ -1,0 +1,1 @@
+-- No table changes. Its name lacks `_min_`, so binaries of earlier storage levels reject the database.
