@@ -24,8 +24,6 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tests build the previous release.
-          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
       - run: cargo xtask soak ${{ matrix.options }}

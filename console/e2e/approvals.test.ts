@@ -180,7 +180,7 @@ test("a blocked request is reassigned, and only its whole proof is approved", as
   await button(page, "Verify in this browser").click();
   await told(page, "Status of the request: APPROVED");
   const proof = await api(`compliance-proofs/instance/${id}`, {});
-  expect(proof.format).toBe("bowline-approval-proof/2");
+  expect(proof.format).toBe("bowline-approval-proof/3");
   await open(page, "check");
   proof.events.pop();
   await page

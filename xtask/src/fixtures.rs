@@ -6,16 +6,11 @@
 
 mod actions;
 mod cluster;
-#[cfg(test)]
-mod declarations;
 mod files;
 pub(crate) mod http;
-pub(crate) mod libraries;
 mod manifest;
 mod mock;
 mod process;
-#[cfg(test)]
-mod public_names;
 mod reads;
 mod recording;
 mod release;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::test::{self, TestRunOutcome};
-use crate::tidy::migrations::RELEASED_SCHEMA;
+use crate::tidy::migrations::LEVEL_SCHEMA;
 use crate::workspace::Workspace;
 
 #[derive(Args)]
@@ -150,7 +150,7 @@ fn rename(text: &str, name: &str, number: u32) -> String {
     let (first, rest) = name.split_at(1);
     let capitalized = format!("{}{rest}", first.to_uppercase());
     text.replace("migrations![28 ", &format!("migrations![{number} "))
-        .replace("0028_census", &format!("{number:04}_census_min_{RELEASED_SCHEMA}"))
+        .replace("0028_census", &format!("{number:04}_census_min_{LEVEL_SCHEMA}"))
         .replace("CENSUS", &name.to_uppercase())
         .replace("Census", &capitalized)
         .replace(SAMPLE_SUBSYSTEM, name)
@@ -214,7 +214,7 @@ mod tests {
         }
         let number = next_migration(workspace.root()).unwrap();
         assert!(files.contains_key(Path::new(&format!(
-            "crates/sample/src/tables/migrations/postgres/{number:04}_sample_min_{RELEASED_SCHEMA}.sql"
+            "crates/sample/src/tables/migrations/postgres/{number:04}_sample_min_{LEVEL_SCHEMA}.sql"
         ))));
         assert!(
             files[Path::new("crates/sample/src/tables/mod.rs")].contains(&format!("migrations![{number} "))

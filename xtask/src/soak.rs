@@ -29,7 +29,6 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::bench::builds::ProductBuild;
 use crate::test::{self, SoakSettings};
 use crate::workspace::Workspace;
 use crate::{new_subsystem, toolchains, verifier};
@@ -52,9 +51,6 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
     binary: Option<PathBuf>,
 
-    /// Test upgrades from this binary of an earlier release, instead of building the previous release
-    #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
-    previous: Option<PathBuf>,
 
     /// Run only the experiments whose name contains this
     #[arg(long, value_name = "TEXT", conflicts_with = "fuzz")]
@@ -66,9 +62,8 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 20] = [
+const TESTS: [&str; 19] = [
     STORY_TESTS,
-    UPGRADE_TESTS,
     CLUSTER_TESTS,
     "acknowledged_events_survive_every_kill",
     "a_node_that_is_killed_while_it_anchors",
@@ -102,9 +97,6 @@ const TESTS: [&str; 20] = [
 const STORY_TESTS: &str = "keeps_the_guarantees";
 /// Faults on three and on five nodes, for three times as long as the other experiments.
 const CLUSTER_TESTS: &str = "histories_survive_faults";
-/// Rolling upgrades and rollbacks with the real binary of an earlier release.
-const UPGRADE_TESTS: &str = "mixed_releases";
-const PREVIOUS_RELEASE: &str = "45a44443";
 /// The test that needs a real Casper node. The variable below gives the path of that node's binary.
 const CASPER_NODE_TEST: &str = "sidecar_responses_match_its_casper_node";
 const CASPER_NODE_BIN_VAR: &str = "CASPER_NODE_BIN";
@@ -202,14 +194,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
             continue;
         }
         let secs = if filter == CLUSTER_TESTS { secs.saturating_mul(3) } else { secs };
-        let previous = match &options.previous {
-            _ if filter != UPGRADE_TESTS => None,
-            Some(file) => Some(ProductBuild::from_binary(file)?.node),
-            None => Some(ProductBuild::from_commit(workspace, PREVIOUS_RELEASE)?.node),
-        };
         let options = test::Options {
             filter: Some(filter.to_owned()),
-            soak: Some(SoakSettings { secs, seed, binary: binary.clone(), previous }),
+            soak: Some(SoakSettings { secs, seed, binary: binary.clone() }),
             ..test::Options::default()
         };
         let outcome = match filter {

@@ -82,8 +82,6 @@ pub(crate) struct SoakSettings {
     pub(crate) seed: u64,
     /// The node binary. Defaults to the one built with the tests.
     pub(crate) binary: Option<PathBuf>,
-    /// The binary of the previous release, for the tests of upgrades.
-    pub(crate) previous: Option<PathBuf>,
 }
 
 /// Builds and runs the selected tests. The caller prints the last line.
@@ -230,11 +228,10 @@ impl TestRun<'_> {
     fn run_steps(&self, socket: &Path) -> Result<TestRunOutcome> {
         let mut variables = vec![(provisioner::SOCKET_VARIABLE, OsString::from(socket))];
         let arguments = self.selection.arguments();
-        if let Some(SoakSettings { secs, seed, binary, previous }) = &self.options.soak {
+        if let Some(SoakSettings { secs, seed, binary }) = &self.options.soak {
             variables.push(("BOWLINE_SOAK_SECS", secs.to_string().into()));
             variables.push(("BOWLINE_SOAK_SEED", seed.to_string().into()));
             variables.extend(binary.iter().map(|binary| ("BOWLINE_SOAK_BINARY", binary.into())));
-            variables.extend(previous.iter().map(|binary| ("BOWLINE_SOAK_PREVIOUS", binary.into())));
             return self.nextest.run(SOAK_PROFILE, &arguments, &variables);
         }
         match self.options.only {

@@ -12,7 +12,6 @@ mod doubled;
 mod edges;
 mod glossary;
 mod json;
-mod libraries;
 mod licences;
 mod links;
 pub(crate) mod migrations;
@@ -55,7 +54,6 @@ const RULES: &[(&str, TidyRule)] = &[
     ("one module reads the environment", sources::environment_findings),
     ("texts become values through `types::json`", json::check_json_parsing),
     ("logic does not depend on wording", wording::check_message_comparisons),
-    ("new types of the libraries can be extended", libraries::extensible_types),
     ("HTTP clients have one builder", sources::http_client_findings),
     ("each statement binds one value", style::packed_bindings),
     ("parameters and conditions are not packed", style::packed_forms),

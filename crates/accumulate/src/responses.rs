@@ -254,7 +254,7 @@ pub(crate) fn account_scope(account: &AccountUrl) -> Value {
 
 /// Truncates a message for display.
 pub(crate) fn truncate_message(message: &str) -> String {
-    message.chars().take(MESSAGE_CHARS_MAX).collect()
+    format!("{message:.MESSAGE_CHARS_MAX$}")
 }
 
 #[cfg(test)]

@@ -287,13 +287,13 @@ fn check_dead_letters(facts: &Fact<AgentFacts>) -> CheckFinding {
         0 => CheckFinding::ok("no messages are dead-lettered"),
         letters if facts.store.letters_evicted > 0 => CheckFinding::fail(
             "dead letters were evicted at the limit",
-            "replay or delete the rest with `bowline agent dead-letters`, and raise agents.letters_max",
+            "replay or delete the rest with `bowline agent dead-letters`, and raise agents.dead_letters_max",
         )
         .with_evidence("letters", letters)
         .with_evidence("evicted", facts.store.letters_evicted),
         letters => CheckFinding::warn(
             "messages were dead-lettered",
-            "`bowline agent dead-letters list` shows the reasons; a failed run needs a new request, and `bowline agent letters retry` resends other messages",
+            "`bowline agent dead-letters list` shows the reasons; a failed run needs a new request, and `bowline agent dead-letters retry` resends other messages",
         )
         .with_evidence("letters", letters),
     }

@@ -40,7 +40,7 @@ pub struct Config {
     /// limit fan-out.
     pub chain_max: u32,
     /// Maximum number of dead letters. At the limit, the organization with the most loses its oldest.
-    pub letters_max: u64,
+    pub dead_letters_max: u64,
     /// Number of message hops retained for `bowline message trace`.
     pub trace_hops_max: usize,
     /// Seconds to retain a conversation after its last message.
@@ -69,7 +69,7 @@ impl Default for Config {
             modules_mib: 256,
             idle_secs: 300,
             chain_max: 10_000,
-            letters_max: 100_000,
+            dead_letters_max: 100_000,
             trace_hops_max: 200_000,
             conversation_secs: 1_800,
             remember_days: 1,

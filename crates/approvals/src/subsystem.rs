@@ -313,7 +313,7 @@ impl Subsystem for ApprovalsSubsystem {
         let ApprovalsNodeSettings { access, limits, trusted_networks, .. } = &self.node_settings;
         let access = AccessConfig { priority_paths: PROBE_PATHS.map(str::to_owned).into(), ..access.clone() };
         // This listener runs in addition to the main API listener and shares the node's memory with it.
-        let own_limits = Limits { bytes_under_way_max: limits.bytes_under_way_max / 4, ..limits.clone() };
+        let own_limits = Limits { bytes_in_flight_max: limits.bytes_in_flight_max / 4, ..limits.clone() };
         let access =
             AccessControl::new(&access, own_limits, Arc::clone(&line.store), Arc::clone(&line.clock));
         let listener = match self.config.address {

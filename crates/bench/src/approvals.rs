@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::proof::{Pins, verify};
 use bowline_approvals::{
     Action, ApprovalApiError, ApprovalService, ApprovalsProjection, Caller, FOLLOWER, Instance,
     NewApprovalInstance, NewPerson, approvals_stream,
@@ -257,7 +257,7 @@ impl BenchOrganization {
             creation_times.record(u64::try_from(began.elapsed().as_micros())?)?;
             let text = serde_json::to_string(&proof)?;
             let began = Instant::now();
-            verify(&text, &Trusted::default())?;
+            verify(&text, &Pins::default())?;
             checked.record(u64::try_from(began.elapsed().as_micros())?)?;
         }
         Ok((creation_times, checked))

@@ -113,19 +113,6 @@ mod tests {
 
     use super::*;
 
-    /// `bowline bench` forwards its arguments to this program.
-    #[test]
-    fn the_released_flags_of_bowline_bench_are_accepted() {
-        use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument};
-        let is_unknown = |line: &&str| {
-            let parsed = Cli::try_parse_from(line.split(' ').skip(1));
-            parsed.is_err_and(|error| matches!(error.kind(), InvalidSubcommand | UnknownArgument))
-        };
-        let flags = include_str!("../../../fixtures/125fd1f8/interface/flags.txt");
-        let canaries = ["bowline bench removed -q", "bowline bench ingest --removed"];
-        let released = flags.lines().chain(canaries).filter(|line| line.starts_with("bowline bench "));
-        assert_eq!(released.filter(is_unknown).collect::<Vec<_>>(), canaries);
-    }
 
     #[test]
     fn cli_definition_is_consistent() {

@@ -53,8 +53,7 @@ pub(crate) struct CensusQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Return types after this one: the `next` value from the previous page. Alias: `after`.
-    #[serde(alias = "after")]
+    /// Return types after this one: the `next` value from the previous page.
     cursor: Option<String>,
     /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,

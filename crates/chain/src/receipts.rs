@@ -44,9 +44,8 @@ pub(crate) struct ReceiptSearchParams {
     from_height: Option<u64>,
     /// The last block.
     to_height: Option<u64>,
-    /// The `next` value from the previous page. Alias: `after`.
+    /// The `next` value from the previous page.
     #[param(value_type = Option<String>)]
-    #[serde(alias = "after")]
     cursor: Option<ReceiptCursor>,
     /// Page size, 1 to 1,000. Defaults to 100. A short page is not necessarily the last.
     limit: Option<usize>,

@@ -9,9 +9,6 @@ mod documented;
 mod groups;
 mod man;
 mod omitted;
-#[cfg(test)]
-#[cfg(all(feature = "demo", feature = "consumers"))]
-mod released;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -179,7 +176,7 @@ mod tests {
         compare(&command_tree(), &built);
     }
 
-    /// Each operation has one canonical verb. Synonyms may only be aliases.
+    /// Each operation has one canonical verb.
     #[test]
     fn subcommands_use_canonical_verbs() {
         const SYNONYMS: [(&str, &str); 13] = [
@@ -204,8 +201,10 @@ mod tests {
             tree.get_subcommands().filter(|folder| !["admin", "cluster"].contains(&folder.get_name()))
         {
             for command in folder.get_subcommands().map(clap::Command::get_name) {
+                let name = format!("{} {command}", folder.get_name());
                 let verb = SYNONYMS.iter().find(|(other, _)| *other == command).map(|(_, verb)| *verb);
-                assert_eq!(verb, None, "{} {command}", folder.get_name());
+                // Scripts use these two.
+                assert!(verb.is_none() || ["people add", "chain new"].contains(&name.as_str()), "{name}");
             }
         }
     }

@@ -65,7 +65,7 @@ struct CallOptions {
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Identifies the call: the same key returns the same call
-    #[arg(long, visible_alias = "key", value_name = "KEY")]
+    #[arg(long = "key", value_name = "KEY")]
     idempotency_key: String,
     /// The event or call whose story this call joins
     #[arg(long, value_name = "ID")]
@@ -142,7 +142,7 @@ async fn call(context: &CommandContext, options: CallOptions) -> CommandResult {
     calls::send_wait_and_print(context, target.organization, request, wait).await.map_err(|failure| {
         match failure.exit {
             CommandExitCode::Unreachable => {
-                failure.with_hint("repeat the command with the same --idempotency-key")
+                failure.with_hint("repeat the command with the same --key")
             }
             _ => failure,
         }

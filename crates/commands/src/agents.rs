@@ -47,7 +47,6 @@ pub(crate) struct Options {
 #[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
 enum Command {
     /// Create an agent project from a template
-    #[command(visible_alias = "new")]
     Create(project::Options),
     /// Compile an agent project to build/agent.wasm
     Build(project::build::Options),
@@ -70,7 +69,6 @@ enum Command {
     /// Restart an agent, even one that failed too often
     Restart(lifecycle::RestartOptions),
     /// Stop an agent; messages to it are rejected until it is resumed
-    #[command(visible_alias = "stop")]
     Disable(lifecycle::DisableOptions),
     /// Delete an agent and its keys; its queued messages become dead letters
     Delete {
@@ -84,7 +82,7 @@ enum Command {
     /// List deployments, show one, or undo it
     Deployments(deploy::ListOptions),
     /// Manage messages that no agent handled
-    #[command(subcommand, name = "dead-letters", visible_alias = "letters")]
+    #[command(subcommand, name = "dead-letters")]
     Letters(dead_letters::Command),
     /// List the slow agents
     Slow(show::SlowOptions),

@@ -32,7 +32,7 @@ pub(crate) enum Command {
     /// Retry streams that were set aside
     Retry(act::RetryOptions),
     /// Have the node compare a commitment with the chain; exit 1 if it is not on the chain
-    #[command(name = "check", alias = "verify")]
+    #[command(name = "check")]
     Verify(CommitmentArg),
     /// Switch to the configured contract, and anchor everything there again
     Switch(act::SwitchOptions),

@@ -14,10 +14,10 @@ mod people;
 mod rebuild;
 mod request;
 mod review;
-mod shortcuts;
+mod groups;
 mod show;
 mod sign;
-mod templates;
+mod workflows;
 pub(crate) mod verify;
 
 use std::fs;
@@ -41,7 +41,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::decide::DecisionCommandKind;
-pub(crate) use self::shortcuts::{PeopleOptions, WorkflowOptions};
+pub(crate) use self::groups::{PeopleOptions, WorkflowOptions};
 use crate::checkpoints::CheckpointArgs;
 
 /// The common prefix of API paths.
@@ -76,21 +76,31 @@ struct ApprovalsConnectionArgs {
 // These are not deferred, because `transition` changes an option that must already exist.
 #[derive(Debug, Subcommand)]
 enum Command {
-    #[command(flatten)]
+    /// Sign in with the password on standard input, and print a token to use as the API key
+    SignIn {
+        /// The name to sign in with
+        login: String,
+        /// The organization's name, if you belong to several
+        #[arg(long, value_name = "NAME")]
+        to: Option<String>,
+    },
+    /// Add a person (administrators only)
+    AddPerson(people::NewPersonArgs),
+    // `bowline people` and `bowline workflows` parse these two.
+    #[command(skip)]
     People(people::Command),
+    #[command(skip)]
+    Workflows(workflows::Command),
     /// Generate a signing key file, and print the public key for an administrator to register
     Key {
         /// The file for the key; keep it secret
         file: PathBuf,
     },
-    /// List workflows, or publish or check one
-    #[command(visible_alias = "workflows")]
-    Templates(templates::Options),
     /// Create an approval request, attach documents and submit it
     Request(request::Options),
     /// List, search or export requests, or show one
-    #[command(visible_aliases = ["list", "show"])]
-    Instances(lists::Options),
+    #[command(visible_alias = "show")]
+    List(lists::Options),
     /// List requests awaiting your decision, including those delegated to you
     Inbox(lists::InboxOptions),
     /// Approve a request as you last saw it, or submit a draft
@@ -177,13 +187,13 @@ struct ApprovalPageArgs {
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
     /// The cursor from the previous page
-    #[arg(long, alias = "after", value_name = "CURSOR")]
+    #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
 
 impl ApprovalPageArgs {
-    fn add_to(self, call: Call) -> Call {
-        call.query("limit", self.limit).query("cursor", self.cursor)
+    fn add_to(&self, call: Call) -> Call {
+        call.query("limit", self.limit).query("cursor", self.cursor.as_ref())
     }
 }
 
@@ -235,10 +245,12 @@ async fn dispatch(context: &CommandContext, options: Options) -> CommandResult {
         ..BOWLINE_OPTION_NAMES
     });
     match command {
+        Command::SignIn { login, to } => people::sign_in::run(context, &listener, &login, to).await,
+        Command::AddPerson(person) => people::run(context, &listener, people::Command::Add(person)).await,
         Command::People(command) => people::run(context, &listener, command).await,
         Command::Key { file } => sign::create_key_file(&file),
-        Command::Templates(options) => templates::run(context, &listener, options).await,
-        Command::Instances(options) => lists::run(context, &listener, options).await,
+        Command::Workflows(command) => workflows::run(context, &listener, command).await,
+        Command::List(options) => lists::run(context, &listener, options).await,
         Command::Inbox(options) => lists::inbox(context, &listener, options).await,
         Command::Approve(options) => {
             decide::run(context, &listener, options, DecisionCommandKind::Approve).await
@@ -315,7 +327,7 @@ impl ApprovalsConnectionArgs {
         let Ok((status @ (200 | 400 | 401 | 403 | 429 | 503), _)) = response else { return Ok(()) };
         self.approvals_url = Some(url);
         // Signing in does not use the API key, and has its own default organization.
-        let uses_key = !matches!(command, Command::People(people::Command::SignIn { .. }));
+        let uses_key = !matches!(command, Command::SignIn { .. });
         if status == 400 && uses_key && self.organization.is_none() {
             self.organization =
                 SavedStreamDefaults::load(context.data_folder())?.map(|saved| saved.tenant_id);

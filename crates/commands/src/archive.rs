@@ -13,6 +13,7 @@ use bowline_terminal::context::{CommandContext, until_interrupted};
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::{output, progress};
 use bowline_types::{Code, StoreId, StreamId, TenantId};
+use bytesize::ByteSize;
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -426,13 +427,8 @@ pub(crate) fn parse_age(text: &str) -> Result<u64, String> {
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
-    let text = text.to_ascii_lowercase();
-    let mut sizes = ["k", "m", "g", "t"].into_iter().zip(1..).flat_map(|(prefix, power)| {
-        [(format!("{prefix}b"), 1_000_u64.pow(power)), (format!("{prefix}ib"), 1_024_u64.pow(power))]
-    });
-    sizes
-        .find_map(|(unit, bytes)| {
-            text.strip_suffix(&unit)?.trim_end().parse::<u64>().ok()?.checked_mul(bytes)
-        })
-        .ok_or_else(|| "expected a whole number with a unit, such as 10GB or 500MiB".to_owned())
+    // A bare number would count as bytes, and archive almost everything.
+    let has_unit = text.ends_with(['b', 'B']);
+    let size = text.parse::<ByteSize>().ok().filter(|size| has_unit && size.as_u64() < u64::MAX);
+    size.map(|size| size.as_u64()).ok_or_else(|| "expected a number with a unit, such as 10GB or 500MiB".to_owned())
 }

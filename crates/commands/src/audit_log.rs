@@ -21,7 +21,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     limit: usize,
     /// The cursor from the previous page
-    #[arg(long, alias = "page", value_name = "CURSOR")]
+    #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
 

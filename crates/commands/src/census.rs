@@ -24,7 +24,7 @@ pub(crate) struct ListOptions {
     #[command(flatten)]
     stream: StreamArgs,
     /// The cursor from the previous page (an event type)
-    #[arg(long, alias = "after", value_name = "TYPE")]
+    #[arg(long, value_name = "TYPE")]
     cursor: Option<String>,
     /// Types to show, 1 to 100
     #[arg(long, value_name = "N", default_value_t = 100)]

@@ -52,7 +52,6 @@ pub(crate) enum Command {
     /// List the contracts, or a contract's versions
     Contracts(show::ContractsOptions),
     /// Create a Rust project with a contract, a test and the SDK
-    #[command(name = "create", visible_alias = "new")]
     New(scaffold::Options),
     /// Call a contract
     Call(transactions::CallOptions),
@@ -78,7 +77,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Snapshots(snapshots::Command),
     /// List writes that Accumulate rejected permanently
-    #[command(name = "dead-letters", visible_alias = "letters")]
+    #[command(name = "dead-letters")]
     Letters(bridge::BridgeDeadLetterOptions),
     /// Resend a rejected write to Accumulate
     Retry(bridge::RetryOptions),

@@ -150,8 +150,8 @@ pub(crate) async fn run(context: &CommandContext, command: Command) -> CommandRe
     Ok(CommandExitCode::Done)
 }
 
-/// Warns if the checkpoint log is still stopped after a data loss was accepted. Errors are ignored, because a
-/// node of an earlier release may have no such log.
+/// Warns if the checkpoint log is still stopped after a data loss was accepted. Errors are ignored, because the
+/// loss has been accepted either way.
 pub(crate) async fn warn_if_stopped(context: &CommandContext) {
     let Ok(client) = context.client() else { return };
     if let Ok(Some(problem)) = wait_for_stop_reason(&client, ACCEPT_WAIT).await {
@@ -245,11 +245,7 @@ async fn recover(context: &CommandContext, file: &Path, log_key: Option<&NoteKey
         serde_json::from_str(&header).map_err(|error| unreadable(&error))?;
     let client = context.client()?;
     let send = async |from: u64, records: &[Box<RawValue>]| {
-        let mut body = json!({ "checkpoint": checkpoint, "from": from, "records": records });
-        // Earlier releases reject this member.
-        if let Some(key) = log_key {
-            body["log_key"] = json!(key);
-        }
+        let body = json!({ "checkpoint": checkpoint, "from": from, "records": records, "log_key": log_key });
         Ok::<CheckpointRecovery, CommandError>(
             client.retried(&Call::post(&["api", "v1", "checkpoints", "recover"], &body)?).await?,
         )

@@ -69,7 +69,7 @@ pub(crate) struct ListOptions {
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
     /// The cursor from the previous page
-    #[arg(long, alias = "page", value_name = "CURSOR")]
+    #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }
 

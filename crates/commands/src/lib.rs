@@ -132,11 +132,9 @@ pub enum Command {
     AccumulateSimulator(chain::simulator::Options),
     #[cfg(feature = "agents")]
     /// Deploy WASM agents, send them requests, and operate them
-    #[command(alias = "agents")]
     Agent(agents::Options),
     #[cfg(feature = "agents")]
     /// Send messages to agents, and trace them
-    #[command(alias = "messages")]
     Message(agents::messages::Options),
     #[cfg(feature = "agents")]
     /// Operate a cluster of nodes that host agents

@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 #[command(defer = true)]
 pub(crate) enum Command {
     /// Register a schema as the next version of its event type
-    #[command(name = "create", alias = "put")]
+    #[command(name = "create")]
     Put(PutOptions),
     /// Show the schemas of a tenant, or the versions of one event type
     List(ListOptions),

@@ -32,7 +32,7 @@ pub struct Config {
     /// Seconds to wait for in-flight deliveries at shutdown.
     pub drain_secs: u64,
     /// Hours that a job waits behind open circuit breakers before it becomes a dead letter.
-    pub barred_hours_max: u64,
+    pub breaker_wait_hours_max: u64,
     /// Days for which delivered and cancelled jobs are kept, with their attempts.
     pub jobs_keep_days: u64,
     /// Days to keep dead letters; 0 keeps them until an operator purges them.
@@ -92,7 +92,7 @@ impl Default for Config {
             drain_secs: 10,
             // This exceeds the sum of the retry delays, so an open circuit breaker does not abandon a job
             // that would still be retried.
-            barred_hours_max: 48,
+            breaker_wait_hours_max: 48,
             jobs_keep_days: 30,
             dead_letters_keep_days: 0,
             allow: Vec::new(),
@@ -121,7 +121,7 @@ impl Config {
             ("lease_secs", self.lease_secs, 3, 3_600),
             ("poll_ms", self.poll_ms, 10, 60_000),
             ("drain_secs", self.drain_secs, 0, 600),
-            ("barred_hours_max", self.barred_hours_max, 1, 8_760),
+            ("breaker_wait_hours_max", self.breaker_wait_hours_max, 1, 8_760),
         ] {
             if value < min || value > max {
                 problems.push(format!("triggers.delivery.{name} is {value}; must be {min} to {max}"));
@@ -247,7 +247,7 @@ mod tests {
             (Config { retry_secs: vec![RETRY_DELAY_SECS_MAX + 1], ..default() }, "retry_secs"),
             (Config { mcp_stdio_allowed: true, ..default() }, "mcp_commands"),
             (Config { mcp_commands: vec![Vec::new()], ..default() }, "mcp_commands"),
-            (Config { barred_hours_max: 0, ..default() }, "barred_hours_max"),
+            (Config { breaker_wait_hours_max: 0, ..default() }, "breaker_wait_hours_max"),
         ] {
             assert!(config.problems().join(";").contains(named), "{named}");
         }

@@ -63,10 +63,9 @@ impl RedisSettings {
 
 /// Percent-encodes a password for use in a URL (RFC 3986, section 2.1).
 fn percent_encode(text: &str) -> String {
-    let keep = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~".contains(byte);
-    text.bytes()
-        .map(|byte| if keep(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    let mut encoded = String::new();
+    bowline_outbound::escape::percent(text, &mut encoded);
+    encoded
 }
 
 #[cfg(test)]

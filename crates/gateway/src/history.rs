@@ -1,7 +1,7 @@
 //! A bounded ring buffer of the last hour's rates and latencies, so that the console can show plots without
 //! Prometheus.
 //!
-//! Each sample is the difference between two readings of the metrics that `/health/figures` serves. The
+//! Each sample is the difference between two readings of the metrics that `/health/counters` serves. The
 //! buffer is in this process's memory, so it starts empty, and it never holds more than an hour.
 
 use std::collections::VecDeque;

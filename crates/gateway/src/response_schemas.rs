@@ -112,9 +112,6 @@ pub struct StreamHead {
 pub struct StreamHeads {
     /// Their heads.
     pub data: Vec<StreamHead>,
-    /// Deprecated: use `data`.
-    #[schema(deprecated)]
-    pub streams: Vec<StreamHead>,
     /// The number of streams.
     pub count: u64,
 }

@@ -116,7 +116,7 @@ impl AccessControl {
             limiter,
             address_limiter: AddressLimiter::new(config.address_limit),
             in_flight_memory: FairShareLimit::new(
-                limits.bytes_under_way_max.max(2 * limits.body_bytes_max) as u64
+                limits.bytes_in_flight_max.max(2 * limits.body_bytes_max) as u64
             ),
             limits,
             cross_origins: config.cross_origins.clone(),

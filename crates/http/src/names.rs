@@ -67,7 +67,7 @@ pub(crate) fn normalize_query(
 
 /// Builds the error for a parameter that the operation does not accept.
 pub(crate) fn unknown_parameter(name: &str, names: FieldNames) -> ApiError {
-    let truncated = truncate_name(name);
+    let truncated = format!("{name:.SHOWN_CHARS_MAX$}");
     let advice = suggestion(name, names);
     let message = format!("unknown parameter `{truncated}`{advice}");
     ApiError::new(Code::InvalidFieldValue, message).with_details(json!({ "field": truncated }))
@@ -89,7 +89,7 @@ pub(crate) fn normalize_object<'a>(
     let mut object = Vec::with_capacity(members.len());
     for (given, value) in members {
         let known = find_known_name(&given, names, extra_fields).ok_or_else(|| {
-            let truncated = truncate_name(&given);
+            let truncated = format!("{given:.SHOWN_CHARS_MAX$}");
             let advice = suggestion(&given, names);
             let message = format!("the body: unknown field `{truncated}`{advice}");
             ApiError::new(Code::InvalidRequestBody, message).with_details(json!({ "field": truncated }))
@@ -128,7 +128,7 @@ pub fn snake_case(name: &str) -> String {
 
 /// Suggests the closest name, or lists all names if none is close.
 fn suggestion(given: &str, names: FieldNames) -> String {
-    let given = snake_case(&truncate_name(given));
+    let given = snake_case(&format!("{given:.SHOWN_CHARS_MAX$}"));
     let scored = names.iter().map(|name| (strsim::jaro_winkler(&given, &snake_case(name)), name));
     match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
         None => "; this operation accepts none".to_owned(),
@@ -137,9 +137,6 @@ fn suggestion(given: &str, names: FieldNames) -> String {
     }
 }
 
-fn truncate_name(name: &str) -> String {
-    name.chars().take(SHOWN_CHARS_MAX).collect()
-}
 
 /// The fields of a JSON object, with their values unparsed.
 struct RawJsonFields<'a>(Vec<(String, &'a RawValue)>);

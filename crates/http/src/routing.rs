@@ -66,14 +66,13 @@ impl<P: utoipa::Path + SchemaReferences + for<'t> Tags<'t>> AnnotatedHandler for
 /// The operations of one path; made by [`routes!`](crate::routes).
 pub struct Route<S> {
     path: String,
-    alias: Option<&'static str>,
     methods: MethodRouter<S>,
     annotations: Vec<RouteAnnotation>,
 }
 
 impl<S: Clone> Default for Route<S> {
     fn default() -> Self {
-        Self { path: String::new(), alias: None, methods: MethodRouter::new(), annotations: Vec::new() }
+        Self { path: String::new(), methods: MethodRouter::new(), annotations: Vec::new() }
     }
 }
 
@@ -106,11 +105,6 @@ impl<S: Clone + Send + Sync + 'static> Route<S> {
         self
     }
 
-    /// Serves the same operations at a second path, which the OpenAPI document does not list separately.
-    #[must_use]
-    pub fn with_alias(self, alias: &'static str) -> Self {
-        Self { alias: Some(alias), ..self }
-    }
 
     #[inline(never)]
     fn on_erased(mut self, annotation: fn() -> RouteAnnotation, handler: TypeErasedHandler<S>) -> Self {
@@ -159,10 +153,9 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self
     }
 
-    /// The paths and their aliases, with their parameters in braces.
+    /// The paths, with their parameters in braces.
     pub fn paths(&self) -> Vec<String> {
-        let aliases = self.0.iter().filter_map(|route| route.alias.map(str::to_owned));
-        self.0.iter().map(|route| route.path.clone()).chain(aliases).collect()
+        self.0.iter().map(|route| route.path.clone()).collect()
     }
 
     /// The OpenAPI document of these routes. Its operations are empty except in the unit tests of the handlers' crate.
@@ -176,9 +169,6 @@ impl<S: Clone + Send + Sync + 'static> From<Routes<S>> for Router<S> {
     fn from(routes: Routes<S>) -> Self {
         let mut router = Self::new();
         for route in routes.0 {
-            if let Some(alias) = route.alias {
-                router = router.route(alias, route.methods.clone());
-            }
             router = router.route(&route.path, route.methods);
         }
         router

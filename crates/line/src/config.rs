@@ -25,7 +25,7 @@ pub struct Config {
     pub agent_keys_cached_max: usize,
     /// The percentage of writer time given to tenants with large requests while other tenants' small appends use a quarter of it.
     /// Higher values raise the p99 latency of those appends.
-    pub bulky_share_percent: u32,
+    pub large_request_share_percent: u32,
     /// Whether clients' new events must use signing version 2, which also signs `command_id` and `base_version`. Replays of stored
     /// events still get their receipts.
     pub require_signed_execution_controls: bool,
@@ -45,7 +45,7 @@ impl Default for Config {
             agent_key_ttl_secs: 60,
             agent_key_grace_secs: 300,
             agent_keys_cached_max: 4_096,
-            bulky_share_percent: 5,
+            large_request_share_percent: 5,
             require_signed_execution_controls: false,
             security_profile: SecurityProfile::Legacy,
             dead_letters: DeadLetterConfig::default(),

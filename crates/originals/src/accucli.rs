@@ -209,7 +209,7 @@ async fn run_rpc_command(rpc: ChainRpcClient, command: Command) -> CommandResult
         }
         Command::Events(EventsOptions { contract, event_type, from, after }) => {
             let request =
-                json!({ "contract": contract, "eventType": event_type, "fromHeight": from, "after": after });
+                json!({ "contract": contract, "eventType": event_type, "fromHeight": from, "cursor": after });
             rpc.call("getLogs", request).await?
         }
         Command::Proof { contract, key } => {

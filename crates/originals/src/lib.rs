@@ -14,3 +14,6 @@ pub mod admin;
 pub mod caxton;
 #[cfg(feature = "casper")]
 pub mod sidecar;
+
+#[cfg(all(test, feature = "agents", feature = "casper", feature = "chain"))]
+mod interface;

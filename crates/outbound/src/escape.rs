@@ -2,17 +2,14 @@
 //!
 //! Only values are escaped. The template's own text, including its markup, is left as its author wrote it.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Prepared requests are signed with these characters encoded, so the set never changes.
+const NOT_UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Percent-encodes everything except the unreserved characters of RFC 3986.
 pub fn percent(value: &str, out: &mut String) {
-    for byte in value.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
+    out.extend(utf8_percent_encode(value, NOT_UNRESERVED));
 }
 
 /// Escapes for the inside of a JSON string.
@@ -34,30 +31,15 @@ pub fn markdown(value: &str, out: &mut String) {
     }
 }
 
-/// Escapes for Telegram's HTML.
+/// Escapes for Telegram's HTML, and for XML.
 pub fn html(value: &str, out: &mut String) {
-    for letter in value.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            letter => out.push(letter),
-        }
-    }
+    // Prepared requests are signed with this spelling of the apostrophe.
+    out.push_str(&html_escape::encode_double_quoted_attribute(value).replace('\'', "&#39;"));
 }
 
 /// Escapes for Slack messages, where only these three characters are special in every context.
 pub fn slack(value: &str, out: &mut String) {
-    for letter in value.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            letter => out.push(letter),
-        }
-    }
+    html_escape::encode_text_to_string(value, out);
 }
 
 /// Percent-encodes the selected characters.
@@ -89,7 +71,7 @@ mod tests {
     fn each_format_escapes_its_special_characters() {
         assert_eq!(escaped(percent, "a/b?c=d&é .."), "a%2Fb%3Fc%3Dd%26%C3%A9%20..");
         assert_eq!(escaped(markdown, "a.b-c_d!\\"), "a\\.b\\-c\\_d\\!\\\\");
-        assert_eq!(escaped(html, "<b>&\""), "&lt;b&gt;&amp;&quot;");
+        assert_eq!(escaped(html, "<b>&\"'/"), "&lt;b&gt;&amp;&quot;&#39;/");
         assert_eq!(escaped(slack, "<!channel> & \""), "&lt;!channel&gt; &amp; \"");
     }
 }

@@ -32,7 +32,7 @@ impl ReceiverResponse {
         // that the body meets.
         let mut text = String::from_utf8_lossy(body).replace('\0', "\u{fffd}");
         let is_truncated = !is_whole || text.len() > RESULT_BYTES_MAX;
-        truncate_to_bytes(&mut text, RESULT_BYTES_MAX);
+        text.truncate(text.floor_char_boundary(RESULT_BYTES_MAX));
         Self { http_status, response: (!text.is_empty()).then_some(text), is_truncated }
     }
 }
@@ -185,7 +185,7 @@ impl AttemptFailure {
     /// The error text that is stored in attempts and written to logs.
     pub fn text(&self) -> String {
         let mut text = self.code.error_prefix() + &self.message.replace('\0', "\u{fffd}");
-        truncate_to_bytes(&mut text, 2 * SNIPPET_BYTES_MAX);
+        text.truncate(text.floor_char_boundary(2 * SNIPPET_BYTES_MAX));
         text
     }
 }
@@ -233,14 +233,10 @@ impl From<ActionError> for SendOutcome {
 pub fn snippet(body: &[u8]) -> Option<String> {
     let start = &body[..body.len().min(SNIPPET_BYTES_MAX)];
     let mut text = String::from_utf8_lossy(start).replace('\0', "\u{fffd}");
-    truncate_to_bytes(&mut text, SNIPPET_BYTES_MAX);
+    text.truncate(text.floor_char_boundary(SNIPPET_BYTES_MAX));
     (!text.is_empty()).then_some(text)
 }
 
-/// Truncates a string to at most `bytes_max` bytes, at a character boundary.
-fn truncate_to_bytes(text: &mut String, bytes_max: usize) {
-    text.truncate(text.floor_char_boundary(bytes_max));
-}
 
 #[cfg(test)]
 mod tests {

@@ -44,8 +44,5 @@ impl fmt::Display for FieldProblem {
 
 /// Truncates a path to [`PATH_CHARS_MAX`] characters.
 pub(crate) fn truncate_path(path: String) -> String {
-    match path.char_indices().nth(PATH_CHARS_MAX).map(|(end, _)| end) {
-        Some(end) => format!("{}…", &path[..end]),
-        None => path,
-    }
+    bowline_types::abbreviate(&path, PATH_CHARS_MAX)
 }

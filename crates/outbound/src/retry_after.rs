@@ -1,10 +1,9 @@
 //! Parses the `Retry-After` header. An unparsable one is ignored, and a valid one is capped at
 //! [`RETRY_AFTER_MAX`].
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bowline_types::Timestamp;
-use chrono::NaiveDateTime;
 
 /// The longest delay that a receiver may request.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
@@ -12,11 +11,11 @@ pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// Parses `Retry-After`, which is either seconds or a date (RFC 9110, section 10.2.3). If a proxy has joined
 /// several values with commas, the longest delay is used. Fractional seconds are accepted.
 pub fn parse_retry_after(value: &str, now: Timestamp) -> Option<Duration> {
-    // Splitting a date at its comma only separates the weekday, which does not parse as a delay.
-    let waits = value
-        .split(',')
-        .filter_map(|part| parse_seconds(part).or_else(|| delay_until_date(part.trim(), now)));
-    waits.max().map(|wait| wait.min(RETRY_AFTER_MAX))
+    let parts: Vec<&str> = value.split(',').collect();
+    // Most dates have a comma of their own, so each pair of neighbours is also tried.
+    let pairs = parts.windows(2).filter_map(|pair| delay_until_date(&pair.join(","), now));
+    let waits = parts.iter().filter_map(|part| parse_seconds(part).or_else(|| delay_until_date(part, now)));
+    waits.chain(pairs).max().map(|wait| wait.min(RETRY_AFTER_MAX))
 }
 
 fn parse_seconds(value: &str) -> Option<Duration> {
@@ -30,17 +29,8 @@ fn parse_seconds(value: &str) -> Option<Duration> {
 }
 
 fn delay_until_date(date: &str, now: Timestamp) -> Option<Duration> {
-    let micros = parse_http_date(date)?.micros().saturating_sub(now.micros());
-    Some(Duration::from_micros(u64::try_from(micros).unwrap_or(0)))
-}
-
-/// Parses the three HTTP date formats (RFC 9110, section 5.6.7). Two of them arrive here without their
-/// weekday and comma, and the third has a space after its weekday.
-fn parse_http_date(value: &str) -> Option<Timestamp> {
-    const FORMATS: [&str; 3] = ["%d %b %Y %H:%M:%S GMT", "%d-%b-%y %H:%M:%S GMT", "%b %e %H:%M:%S %Y"];
-    let date = value.trim_start_matches(char::is_alphabetic);
-    let read = FORMATS.iter().find_map(|form| NaiveDateTime::parse_from_str(date.trim_start(), form).ok())?;
-    Some(Timestamp::from_chrono(read.and_utc()))
+    let date = httpdate::parse_http_date(date.trim()).ok()?;
+    Some(date.duration_since(SystemTime::from(now.to_chrono())).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -54,7 +44,7 @@ mod tests {
         assert_eq!(after("120"), Some(120));
         assert_eq!(after("999999"), Some(3_600));
         assert_eq!(after("Sun, 06 Nov 1994 08:49:37 GMT"), Some(37));
-        assert_eq!(after("Sun, 06 Nov 1993 08:49:37 GMT"), Some(0));
+        assert_eq!(after("Sat, 06 Nov 1993 08:49:37 GMT"), Some(0));
         assert_eq!(after("Sunday, 06-Nov-94 08:49:37 GMT"), Some(37));
         assert_eq!(after("Sun Nov  6 08:49:37 1994"), Some(37));
         assert_eq!(after("Sun, 06 Nov 1994 08:49:37 GMT, Sunday, 06-Nov-94 08:49:50 GMT"), Some(50));

@@ -185,10 +185,7 @@ fn to_violation(error: &ValidationError<'_>) -> SchemaViolation {
 }
 
 fn truncate(text: String) -> String {
-    match text.char_indices().nth(PROBLEM_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
+    bowline_types::abbreviate(&text, PROBLEM_CHARS_MAX)
 }
 
 /// The measures that determine a payload's validation cost.

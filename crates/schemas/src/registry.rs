@@ -64,20 +64,6 @@ pub struct NewSchema {
 }
 
 impl NewSchema {
-    /// Validates the schema offline as the successor of `previous`. A node's size limits and quotas are not
-    /// checked.
-    ///
-    /// # Errors
-    /// Returns [`SchemaRegistrationError::Field`], or [`SchemaRegistrationError::Unusable`] if the schema is invalid or
-    /// incompatible.
-    pub fn validate(&self, previous: Option<&serde_json::Value>) -> Result<(), SchemaRegistrationError> {
-        self.check_fields()?;
-        let (_, schema) =
-            CompiledSchemaDocument::compile(&self.schema_json).map_err(SchemaRegistrationError::Unusable)?;
-        let problem =
-            previous.and_then(|old| incompatibility(self.compatibility.unwrap_or_default(), old, &schema));
-        problem.map_or(Ok(()), |problem| Err(SchemaRegistrationError::Unusable(problem)))
-    }
 
     fn check_fields(&self) -> Result<(), SchemaRegistrationError> {
         let reject = |field, problem| Err(SchemaRegistrationError::Field { field, problem });

@@ -43,12 +43,13 @@ struct TableColumn {
     kind: ColumnKind,
 }
 
-/// Narrows a table to at most `chars_max` characters per line, as far as its IDs allow.
+/// Narrows a table to at most `chars_max` characters per line, as far as its IDs allow. Also returns the width at
+/// which the last column must be wrapped, if it has long sentences.
 pub(super) fn fit_to_width(
     header: Vec<String>,
     rows: Vec<Vec<String>>,
     chars_max: usize,
-) -> (Vec<String>, Vec<Vec<String>>) {
+) -> (Vec<String>, Vec<Vec<String>>, Option<usize>) {
     let count = rows.len();
     let mut columns: Vec<TableColumn> = header
         .into_iter()
@@ -59,14 +60,13 @@ pub(super) fn fit_to_width(
             column.cells.push(cell);
         }
     }
-    if total_width(columns.iter().map(TableColumn::width)) > chars_max {
-        narrow(&mut columns, chars_max);
-    }
+    let is_too_wide = total_width(columns.iter().map(TableColumn::width)) > chars_max;
+    let wrap_width = if is_too_wide { narrow(&mut columns, chars_max) } else { None };
     let rows = (0..count).map(|row| columns.iter().map(|column| column.cells[row].clone()).collect());
-    (columns.iter().map(|column| column.title.clone()).collect(), rows.collect())
+    (columns.iter().map(|column| column.title.clone()).collect(), rows.collect(), wrap_width)
 }
 
-fn narrow(columns: &mut Vec<TableColumn>, chars_max: usize) {
+fn narrow(columns: &mut Vec<TableColumn>, chars_max: usize) -> Option<usize> {
     let last = columns.len().saturating_sub(1);
     let mut has_id = false;
     for (at, column) in columns.iter_mut().enumerate() {
@@ -96,9 +96,10 @@ fn narrow(columns: &mut Vec<TableColumn>, chars_max: usize) {
             _ => widths[widest] - 1,
         };
     }
-    for (column, width) in columns.iter_mut().zip(widths) {
-        column.fit(width);
+    for (column, width) in columns.iter_mut().zip(&widths) {
+        column.fit(*width);
     }
+    widths.pop().filter(|_| columns.last().is_some_and(|column| column.kind == ColumnKind::Sentences))
 }
 
 /// Chooses the column to drop: a time, else a hash, else the last one. The row's own ID is never dropped.
@@ -177,7 +178,7 @@ impl TableColumn {
             if cell.chars().count() > width {
                 *cell = match self.kind {
                     ColumnKind::ShortTime => cell.chars().skip(DATE_CHARS).collect(),
-                    ColumnKind::Sentences => wrap(cell, width),
+                    ColumnKind::Sentences => continue,
                     ColumnKind::Id | ColumnKind::Time | ColumnKind::Hash | ColumnKind::Text => {
                         truncate(cell, width)
                     }
@@ -205,29 +206,6 @@ pub fn truncate(text: &str, chars_max: usize) -> String {
     short
 }
 
-/// Wraps text to `width` characters, breaking between words where possible.
-fn wrap(text: &str, width: usize) -> String {
-    let mut lines = String::new();
-    let mut used = 0;
-    for word in text.split(' ') {
-        if used > 0 && used + 1 + word.chars().count() > width {
-            lines.push('\n');
-            used = 0;
-        } else if used > 0 {
-            lines.push(' ');
-            used += 1;
-        }
-        for char in word.chars() {
-            if used == width {
-                lines.push('\n');
-                used = 0;
-            }
-            lines.push(char);
-            used += 1;
-        }
-    }
-    lines
-}
 
 #[cfg(test)]
 mod tests {

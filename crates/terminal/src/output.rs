@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::sync::{LazyLock, OnceLock};
 
 use clap::ValueEnum;
-use comfy_table::{Table, presets};
+use comfy_table::{ColumnConstraint, Width,Table, presets};
 
 use crate::columns::{COLUMN_GAP, fit_to_width};
 use crate::exit::{CommandError, CommandExitCode};
@@ -112,31 +112,32 @@ pub fn table<const N: usize>(
 ) -> Result<(), CommandError> {
     let header = header.map(str::to_uppercase).to_vec();
     let rows = rows.into_iter().map(sanitize_row).collect();
-    let (header, rows) = match format() {
+    let (header, rows, wrap_width) = match format() {
         CliOutputFormat::Table => fit_to_width(header, rows, LINE_CHARS_MAX),
-        CliOutputFormat::Wide | CliOutputFormat::Json => (header, rows),
+        CliOutputFormat::Wide | CliOutputFormat::Json => (header, rows, None),
     };
-    raw(render(Some(header), rows).as_bytes())
+    raw(render(Some(header), rows, wrap_width).as_bytes())
 }
 
 /// Formats rows with all of their columns, whatever the format of the process.
 pub fn wide_table(header: &[String], rows: Vec<Vec<String>>) -> String {
     let header = header.iter().map(|name| sanitize(&name.to_uppercase(), CELL_CHARS_MAX)).collect();
     let rows = rows.into_iter().map(|row| row.iter().map(|cell| sanitize(cell, CELL_CHARS_MAX)).collect());
-    render(Some(header), rows.collect())
+    render(Some(header), rows.collect(), None)
 }
 
 /// Prints name and value pairs, one per line.
 pub fn fields<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> Result<(), CommandError> {
     let rows = pairs.into_iter().map(|(name, value)| sanitize_row([name.to_owned(), value]));
-    raw(render(None, rows.collect()).as_bytes())
+    raw(render(None, rows.collect(), None).as_bytes())
 }
 
 fn sanitize_row<const N: usize>(row: [String; N]) -> Vec<String> {
     row.map(|cell| sanitize(&cell, CELL_CHARS_MAX)).to_vec()
 }
 
-fn render(header: Option<Vec<String>>, rows: Vec<Vec<String>>) -> String {
+/// Lays out a table. `wrap_width` limits its last column.
+pub(crate) fn render(header: Option<Vec<String>>, rows: Vec<Vec<String>>, wrap_width: Option<usize>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     if let Some(header) = header {
@@ -147,6 +148,9 @@ fn render(header: Option<Vec<String>>, rows: Vec<Vec<String>>) -> String {
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, COLUMN_GAP as u16));
+    }
+    if let Some((column, width)) = table.column_iter_mut().last().zip(wrap_width) {
+        column.set_constraint(ColumnConstraint::UpperBoundary(Width::Fixed((width + COLUMN_GAP) as u16)));
     }
     let mut text = table.trim_fmt();
     text.push('\n');

@@ -16,6 +16,7 @@ mod mismatch;
 mod secret;
 mod share;
 mod source;
+mod text;
 mod timestamp;
 
 pub use chain::{
@@ -38,4 +39,5 @@ pub use mismatch::describe_mismatch;
 pub use secret::Secret;
 pub use share::share_max;
 pub use source::{ParseSourceError, SourceName};
+pub use text::abbreviate;
 pub use timestamp::{ParseTimestampError, Timestamp};

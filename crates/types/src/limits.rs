@@ -16,7 +16,7 @@ pub struct Limits {
     /// Maximum total bytes of request bodies and unread responses in this process, shared between tenants; a tenant that exceeds its
     /// share gets 503 with `Retry-After`. Large responses are counted before they are built. Never less than twice the maximum body
     /// size.
-    pub bytes_under_way_max: usize,
+    pub bytes_in_flight_max: usize,
     /// Maximum verified events awaiting commit in this process, shared between tenants; exceeding it returns 503 with `Retry-After`.
     pub pending_events_max: usize,
     /// Maximum events per group commit; further events wait for the next one, and a larger batch spans several. While several tenants
@@ -45,7 +45,7 @@ impl Default for Limits {
             batch_events_max: 1_000,
             event_payload_bytes_max: 1 << 20,
             body_bytes_max: 10 << 20,
-            bytes_under_way_max: 256 << 20,
+            bytes_in_flight_max: 256 << 20,
             pending_events_max: 32_768,
             group_events_max: 1_024,
             request_secs_max: 30,

@@ -5,6 +5,7 @@
 //! The result does not depend on chunk boundaries. An incomplete last line is left unterminated so that
 //! truncation can still be detected.
 
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use serde::de::IgnoredAny;
 
 use crate::{DOCUMENT_BYTES_MAX, Error, ErrorCode};
@@ -18,16 +19,16 @@ pub(crate) struct LineSplitter {
     line: Vec<u8>,
 }
 
-#[derive(Clone, Copy)]
 enum FileTextEncoding {
+    /// The bytes pass unchanged, so that the reader of a damaged line can name it.
     Utf8,
-    Utf16(fn([u8; 2]) -> u16),
+    Utf16(Decoder),
 }
 
 impl LineSplitter {
     pub(crate) fn push(&mut self, chunk: &[u8], sink: LineCallback<'_>) -> Result<(), Error> {
         for piece in chunk.chunks(1 << 16) {
-            for part in self.decode(piece)?.split_inclusive(|byte| *byte == b'\n') {
+            for part in self.decode(piece, false)?.split_inclusive(|byte| *byte == b'\n') {
                 self.line.extend_from_slice(part);
                 if self.line.len() > DOCUMENT_BYTES_MAX {
                     let message = format!("a line has more than {DOCUMENT_BYTES_MAX} bytes");
@@ -42,6 +43,8 @@ impl LineSplitter {
     }
 
     pub(crate) fn finish(mut self, sink: LineCallback<'_>) -> Result<(), Error> {
+        // This fails if the file ends within a character of UTF-16.
+        self.decode(&[], true)?;
         self.line.append(&mut self.undecoded);
         self.emit(serde_json::from_slice::<IgnoredAny>(&self.line).is_ok(), sink)
     }
@@ -56,28 +59,30 @@ impl LineSplitter {
         Ok(())
     }
 
-    fn decode(&mut self, piece: &[u8]) -> Result<Vec<u8>, Error> {
+    fn decode(&mut self, piece: &[u8], is_last: bool) -> Result<Vec<u8>, Error> {
         let unreadable = |problem: &str| Error::unreadable(format!("{problem}; save the file as UTF-8"));
         self.undecoded.extend_from_slice(piece);
-        let (encoding, mark_bytes) = match (self.encoding, &self.undecoded[..]) {
-            (Some(encoding), _) => (encoding, 0),
-            (None, [] | [_] | [_, _]) => return Ok(Vec::new()),
-            (None, [0xff, 0xfe, ..]) => (FileTextEncoding::Utf16(u16::from_le_bytes), 2),
-            (None, [0xfe, 0xff, ..]) => (FileTextEncoding::Utf16(u16::from_be_bytes), 2),
-            (None, [0, ..] | [_, 0, ..]) => {
-                return Err(unreadable("it is binary, or UTF-16 without a byte order mark"));
+        if self.encoding.is_none() {
+            match self.undecoded[..] {
+                [] | [_] | [_, _] => return Ok(Vec::new()),
+                [0, ..] | [_, 0, ..] => return Err(unreadable("it is binary, or UTF-16 without a byte order mark")),
+                _ => {}
             }
-            (None, [0xef, 0xbb, 0xbf, ..]) => (FileTextEncoding::Utf8, 3),
-            (None, _) => (FileTextEncoding::Utf8, 0),
-        };
-        self.encoding = Some(encoding);
-        self.undecoded.drain(..mark_bytes);
-        let FileTextEncoding::Utf16(unit) = encoding else { return Ok(std::mem::take(&mut self.undecoded)) };
-        let mut units: Vec<u16> = self.undecoded.as_chunks().0.iter().copied().map(unit).collect();
-        // The second half of a surrogate pair may be in the next chunk.
-        units.pop_if(|last| (0xd800..0xdc00).contains(last));
-        self.undecoded.drain(..2 * units.len());
-        String::from_utf16(&units).map(String::into_bytes).map_err(|_| unreadable("it is not valid UTF-16"))
+            let (encoding, mark_bytes) = Encoding::for_bom(&self.undecoded).unwrap_or((UTF_8, 0));
+            self.undecoded.drain(..mark_bytes);
+            self.encoding = Some(match encoding == UTF_8 {
+                true => FileTextEncoding::Utf8,
+                false => FileTextEncoding::Utf16(encoding.new_decoder_without_bom_handling()),
+            });
+        }
+        let bytes = std::mem::take(&mut self.undecoded);
+        let Some(FileTextEncoding::Utf16(decoder)) = &mut self.encoding else { return Ok(bytes) };
+        let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        let mut text = String::with_capacity(capacity.unwrap_or_default());
+        match decoder.decode_to_string_without_replacement(&bytes, &mut text, is_last).0 {
+            DecoderResult::InputEmpty => Ok(text.into_bytes()),
+            DecoderResult::Malformed(..) | DecoderResult::OutputFull => Err(unreadable("it is not valid UTF-16")),
+        }
     }
 }
 

@@ -125,7 +125,7 @@ fn verify_or_defer(
     let text = &document.text;
     match document.kind {
         Kind::Bundle => return bundle::verify(text, &policy.sequencer_keys)?.report(policy).map(Some),
-        Kind::Approval => return approval::verify_with_pins(text, &policy.into())?.report(policy).map(Some),
+        Kind::Approval => return approval::verify(text, &policy.into())?.report(policy).map(Some),
         Kind::StateProof => return state::verify(text, &policy.into())?.report(policy).map(Some),
         Kind::BlockReceipt => return block_receipt::verify(text, policy).map(Some),
         Kind::RestoreRecords => return restore::verify_file(text, policy).map(Some),

@@ -87,7 +87,7 @@ pub(crate) fn canonicalize_with(json: &str, rules: CanonicalizationRules) -> Res
 }
 
 pub(crate) fn truncate(text: &str) -> String {
-    text.chars().take(64).collect()
+    format!("{text:.64}")
 }
 
 /// Integers up to this magnitude are exact as doubles and are printed unchanged.

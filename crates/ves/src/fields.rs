@@ -24,10 +24,7 @@ pub(crate) fn malformed(field: &'static str, problem: impl Into<String>) -> Reje
 
 /// Truncates a value's raw text for use in an error message.
 pub(crate) fn truncate_for_message(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    bowline_types::abbreviate(text, SHOWN_CHARS_MAX)
 }
 
 fn type_mismatch(field: &'static str, what: &str, raw: RawJsonField<'_>) -> Rejection {

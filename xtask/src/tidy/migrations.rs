@@ -2,8 +2,8 @@
 //! the same name for the other engine. Numbers must be unique, because a database has a single migration
 //! history.
 //!
-//! The contents differ, since each engine has its own SQL dialect. An unreleased migration must also leave
-//! the database usable by the last release, so that both can run side by side.
+//! The contents differ, since each engine has its own SQL dialect. A later migration either raises the storage
+//! level, or leaves the database usable by every build of that level.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use super::{TidyFinding, TidyInput};
 
 const FOLDERS: [&str; 2] = ["/migrations/sqlite/", "/migrations/postgres/"];
 
-/// The schema version of the last release. Raise it when a release's fixtures are recorded.
-pub(crate) const RELEASED_SCHEMA: u32 = 95;
+/// The schema version at which the current storage level begins.
+pub(crate) const LEVEL_SCHEMA: u32 = 96;
 
-/// Statements that can break a running release, as sequences of keywords.
+/// Statements that can break a running node, as sequences of keywords.
 const BREAKING_STATEMENTS: [&str; 9] = [
     "DROP TABLE",
     "DROP COLUMN",
@@ -51,7 +51,7 @@ fn check(tree: &WorkingTree) -> Vec<TidyFinding> {
                 ));
             }
             let number = name.split('_').next().unwrap_or(name);
-            if number.parse().is_ok_and(|version: u32| version > RELEASED_SCHEMA) {
+            if number.parse().is_ok_and(|version: u32| version > LEVEL_SCHEMA) {
                 findings.extend(check_compatibility(path, &file.text));
             }
             let first = numbers.entry(number).or_insert(name);
@@ -65,16 +65,10 @@ fn check(tree: &WorkingTree) -> Vec<TidyFinding> {
 }
 
 fn check_compatibility(path: &str, sql: &str) -> Option<TidyFinding> {
-    // A lower `_min_` version is also accepted, because it keeps even earlier releases running.
-    if !(1..=RELEASED_SCHEMA).any(|version| path.ends_with(&format!("_min_{version}.sql"))) {
-        let fault =
-            format!("the name does not end in `_min_{RELEASED_SCHEMA}`, so the last release would stop");
-        return Some(TidyFinding::new(
-            path,
-            1,
-            fault,
-            "make it compatible and rename it; see docs/development/adding-a-subsystem.md",
-        ));
+    let raise = "or raise the storage level; see docs/development/releasing.md";
+    if !path.ends_with(&format!("_min_{LEVEL_SCHEMA}.sql")) {
+        let fault = format!("the name does not end in `_min_{LEVEL_SCHEMA}`, so other builds of this level would stop");
+        return Some(TidyFinding::new(path, 1, fault, &format!("make it compatible and rename it, {raise}")));
     }
     let code = sql.lines().filter_map(|line| line.split("--").next());
     let words = format!(" {} ", code.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" "))
@@ -82,9 +76,8 @@ fn check_compatibility(path: &str, sql: &str) -> Option<TidyFinding> {
     let statement = BREAKING_STATEMENTS
         .iter()
         .find(|statement| words.to_uppercase().contains(&format!(" {statement} ")))?;
-    let fix = "add first and remove one release later, in a migration with `_contract_` in its name";
-    (!path.contains("_contract_"))
-        .then(|| TidyFinding::new(path, 1, format!("`{statement}` can break the last release"), fix))
+    let fault = format!("`{statement}` can break other builds of this level");
+    Some(TidyFinding::new(path, 1, fault, &format!("only add to the schema, {raise}")))
 }
 
 #[cfg(test)]
@@ -104,15 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unreleased_migration_must_be_compatible_with_the_last_release() {
+    fn a_later_migration_must_be_compatible_with_the_current_level() {
         for (name, sql, is_accepted) in [
             ("9000_notes", "CREATE TABLE notes (id uuid);", false),
             ("9000_notes_min_9000", "CREATE TABLE notes (id uuid);", false),
             ("9000_notes_min_N", "-- Do not rename it.\nCREATE TABLE notes (id uuid);", true),
             ("9000_notes_min_N", "alter table notes drop\n  column text;", false),
-            ("9000_contract_notes_min_N", "ALTER TABLE notes DROP COLUMN text;", true),
         ] {
-            let name = name.replace('N', &RELEASED_SCHEMA.to_string());
+            let name = name.replace('N', &LEVEL_SCHEMA.to_string());
             let paths = [SQLITE, POSTGRES].map(|path| path.replace("0001_line", &name));
             assert_eq!(
                 check(&WorkingTree::from_files(&[(&paths[0], sql), (&paths[1], sql)])).is_empty(),

@@ -101,7 +101,7 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/api/v1/agent-letters": {
+  "/api/v1/agent-dead-letters": {
     parameters: {
       query?: never;
       path?: never;
@@ -111,7 +111,7 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/api/v1/agent-letters/purge": {
+  "/api/v1/agent-dead-letters/delete": {
     parameters: {
       query?: never;
       path?: never;
@@ -121,7 +121,7 @@ export interface paths {
     post: operations["purge_agent_letters"];
     delete?: never;
   };
-  "/api/v1/agent-letters/replay": {
+  "/api/v1/agent-dead-letters/retry": {
     parameters: {
       query?: never;
       path?: never;
@@ -832,7 +832,7 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/api/v1/chain/bridge/letters": {
+  "/api/v1/chain/bridge/dead-letters": {
     parameters: {
       query?: never;
       path?: never;
@@ -2374,7 +2374,7 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/health/figures": {
+  "/health/counters": {
     parameters: {
       query?: never;
       path?: never;

@@ -21,7 +21,7 @@ async function named({ agent, message_ids }: Choice): Promise<string> {
   let total = 0;
   let cursor: string | undefined;
   do {
-    const { data, next } = await get("agent-letters", { agent, cursor, limit: 100 });
+    const { data, next } = await get("agent-dead-letters", { agent, cursor, limit: 100 });
     total += data.length;
     cursor = data.length > 0 ? (next ?? undefined) : undefined;
   } while (cursor !== undefined && total < COUNTED_MAX);
@@ -31,18 +31,18 @@ async function named({ agent, message_ids }: Choice): Promise<string> {
 async function sendAgain(choice: Choice) {
   const cost = "The messages are resent unchanged. Partly completed work may be repeated.";
   if (!choice.message_ids && !(await confirmed(`Send ${await named(choice)} again?`, cost, "Send"))) return;
-  return `${some((await post("agent-letters/replay", {}, choice)).count, "message", "messages")} requeued.`;
+  return `${some((await post("agent-dead-letters/retry", {}, choice)).count, "message", "messages")} requeued.`;
 }
 
 async function discard(choice: Choice) {
   if (!(await confirmed(`Delete ${await named(choice)}?`, "The content is permanently deleted.", "Delete"))) return;
-  await post("agent-letters/purge", {}, choice);
+  await post("agent-dead-letters/delete", {}, choice);
   await reload();
 }
 
 export const undelivered = page({
   title: "Undelivered messages",
-  load: (visit) => get("agent-letters", { agent: visit.parameters.agent, cursor: visit.parameters.cursor, limit: PAGE }, visit),
+  load: (visit) => get("agent-dead-letters", { agent: visit.parameters.agent, cursor: visit.parameters.cursor, limit: PAGE }, visit),
   View({ data: { data, next }, parameters }) {
     const { agent } = parameters;
     const all = agent === undefined ? { all: true } : { agent };
@@ -92,7 +92,7 @@ export const undelivered = page({
           }}
         />
         <Pages to="undelivered" parameters={parameters} next={data.length === PAGE ? next : undefined} />
-        <CommandLine command="bowline agent letters list" url={address("agent-letters", { agent })} />
+        <CommandLine command="bowline agent dead-letters list" url={address("agent-dead-letters", { agent })} />
       </>
     );
   },

@@ -81,7 +81,7 @@ export const people = actorPage({
             <PeopleImport who={who} />
           </Folded>
         )}
-        <CommandLine command="bowline approvals people" url={address("approvals/users")} headers={who.headers} />
+        <CommandLine command="bowline people list" url={address("approvals/users")} headers={who.headers} />
       </>
     );
   },
@@ -121,7 +121,7 @@ export const profile = actorPage({
           </>
         )}
         <CommandLine
-          command="bowline approvals people"
+          command="bowline people list"
           url={address("approvals/users/{id}", { id: person.id })}
           headers={who.headers}
         />

@@ -25,7 +25,7 @@ export const ledger = page({
     const status = await get("chain/status", {}, visit);
     const [blocks, found] = await Promise.all([
       get("chain/blocks", { cursor, limit: BLOCKS }, visit),
-      rpc("listContracts", { after, limit: CONTRACTS }, visit),
+      rpc("listContracts", { cursor: after, limit: CONTRACTS }, visit),
     ]);
     return { status, blocks, found };
   },
@@ -156,7 +156,7 @@ function Bridge(bridge: Schema["ChainBridgeStats"]) {
       />
       {bridge.failed > 0 && (
         <Folded summary={`${some(bridge.failed, "write", "writes")} failed permanently`}>
-          <Loaded load={(options) => get("chain/bridge/letters", { limit: LETTERS }, options)}>
+          <Loaded load={(options) => get("chain/bridge/dead-letters", { limit: LETTERS }, options)}>
             {({ data }) => (
               <Table
                 caption="Rejected writes"

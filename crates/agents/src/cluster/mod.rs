@@ -254,7 +254,7 @@ impl fmt::Debug for ClusterMember {
 fn limits(config: &Config) -> ReplicatedStoreLimits {
     ReplicatedStoreLimits {
         remember_secs: config.remember_days.saturating_mul(86_400),
-        letters_max: config.letters_max,
+        letters_max: config.dead_letters_max,
         agents_max: config.agents_max.into(),
         per_tenant_max: config.per_tenant_max.into(),
     }

@@ -156,7 +156,7 @@ pub(crate) fn open_folder(
     clock: Arc<dyn Clock>,
 ) -> Result<(Sandbox, AgentStore, LoadedAgentRecords), OpenError> {
     let remember = Duration::from_secs(config.remember_days.saturating_mul(86_400));
-    let settings = StoreSettings { id_retention: remember, dead_letters_max: config.letters_max };
+    let settings = StoreSettings { id_retention: remember, dead_letters_max: config.dead_letters_max };
     let (store, found) = AgentStore::open(dir, settings, clock)?;
     Ok((Sandbox::new(config, Some(dir))?, store, found))
 }

@@ -1,6 +1,6 @@
 //! Routes that list dead letters with their reasons, replay them, and purge them.
 //!
-//! Dead letters stay on disk until they are replayed or purged. Beyond `agents.letters_max`, the oldest are
+//! Dead letters stay on disk until they are replayed or purged. Beyond `agents.dead_letters_max`, the oldest are
 //! evicted. Responses truncate long content, but a replayed message has the full content.
 
 use axum::Json;
@@ -107,7 +107,7 @@ fn parse_cursor(text: &str) -> Option<(Timestamp, MessageId)> {
 }
 
 /// List dead letters, newest first.
-#[utoipa::path(get, path = "/api/v1/agent-letters", operation_id = "list_agent_letters", tag = "agents", params(AgentDeadLetterListQuery), responses(
+#[utoipa::path(get, path = "/api/v1/agent-dead-letters", operation_id = "list_agent_letters", tag = "agents", params(AgentDeadLetterListQuery), responses(
     (status = 200, description = "A page of dead letters", body = AgentDeadLetterPage),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
@@ -160,7 +160,7 @@ impl HostedAgentState {
             agent,
             address: live.map(|agent| DeadLetterAddress::Name(agent.name().to_string())),
             before: None,
-            limit: usize::try_from(self.host.config().letters_max).unwrap_or(usize::MAX),
+            limit: usize::try_from(self.host.config().dead_letters_max).unwrap_or(usize::MAX),
         })
     }
 
@@ -201,7 +201,7 @@ pub struct AffectedCountResponse {
 }
 
 /// Retry dead letters with their original content. Each is deleted once its agent accepts it.
-#[utoipa::path(post, path = "/api/v1/agent-letters/replay", operation_id = "replay_agent_letters", tag = "agents", request_body = AgentDeadLetterSelection, responses(
+#[utoipa::path(post, path = "/api/v1/agent-dead-letters/retry", operation_id = "replay_agent_letters", tag = "agents", request_body = AgentDeadLetterSelection, responses(
     (status = 200, description = "The number of dead letters resent", body = AffectedCountResponse),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is not accepting messages"),
@@ -221,7 +221,7 @@ pub(super) async fn replay(
 }
 
 /// Delete dead letters.
-#[utoipa::path(post, path = "/api/v1/agent-letters/purge", operation_id = "purge_agent_letters", tag = "agents", request_body = AgentDeadLetterSelection, responses(
+#[utoipa::path(post, path = "/api/v1/agent-dead-letters/delete", operation_id = "purge_agent_letters", tag = "agents", request_body = AgentDeadLetterSelection, responses(
     (status = 200, description = "The number of dead letters deleted", body = AffectedCountResponse),
     (status = 404, description = "`AGENT_NOT_FOUND`"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]

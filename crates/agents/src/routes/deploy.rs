@@ -147,14 +147,8 @@ pub(super) async fn check(
     let group = new.supervision_group();
     let request =
         NodeRequest::CheckDeployment(Box::new(upload.into_call(&member, tenant_id, name.clone(), new)));
-    match open
-        .execute_on_chosen_node(&request, || open.node_for(tenant_id, &name, group.as_deref(), None))
-        .await
-    {
-        // The agent's node may run an earlier release that does not support this check.
-        Err(error) if error.code() == Code::OutcomeUnknown => render(DeploymentCheck::default()).map(Json),
-        result => result.map(Json),
-    }
+    let node = || open.node_for(tenant_id, &name, group.as_deref(), None);
+    open.execute_on_chosen_node(&request, node).await.map(Json)
 }
 
 /// Deploy a new version of an agent with a new module, a new manifest, or both.
@@ -433,20 +427,7 @@ impl HostedAgentState {
 fn apply_manifest_patch(manifest: Manifest, patch: Option<Map<String, Value>>) -> Result<Manifest, ApiError> {
     let Some(patch) = patch else { return Ok(manifest) };
     let mut merged = json!(manifest);
-    apply_merge_patch(&mut merged, Value::Object(patch));
+    json_patch::merge(&mut merged, &Value::Object(patch));
     serde_json::from_value(merged).map_err(|error| ApiError::field("manifest_patch", error))
 }
 
-/// Applies a JSON merge patch (RFC 7396).
-fn apply_merge_patch(target: &mut Value, patch: Value) {
-    let Value::Object(changes) = patch else { return *target = patch };
-    let mut members = if let Value::Object(members) = target.take() { members } else { Map::new() };
-    for (name, change) in changes {
-        if change.is_null() {
-            members.remove(&name);
-        } else {
-            apply_merge_patch(members.entry(name).or_insert(Value::Null), change);
-        }
-    }
-    *target = Value::Object(members);
-}

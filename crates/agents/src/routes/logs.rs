@@ -27,8 +27,7 @@ const LINES_BYTES: usize = 512 << 10;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AgentLogQuery {
-    /// The `next` value from the previous response. If omitted, the most recent lines are returned. Alias: `after`.
-    #[serde(alias = "after")]
+    /// The `next` value from the previous response. If omitted, the most recent lines are returned.
     cursor: Option<u64>,
     /// Maximum number of lines, 1 to 100. Defaults to 20.
     limit: Option<usize>,

@@ -161,7 +161,7 @@ pub struct AgentStoreDiskStatus {
     #[serde(default)]
     #[schema(required = true)]
     pub damaged: u64,
-    /// Dead letters evicted at `agents.letters_max` since the process started.
+    /// Dead letters evicted at `agents.dead_letters_max` since the process started.
     #[serde(default)]
     #[schema(required = true)]
     pub letters_evicted: u64,

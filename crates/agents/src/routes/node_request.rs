@@ -40,7 +40,6 @@ pub(super) type SerializedResponse = Box<RawValue>;
 pub(super) enum NodeRequest {
     Owner(AgentId, AgentOwnerNodeRequest),
     Deploy(Box<ForwardedDeployRequest>),
-    /// This is a separate variant, so that an earlier release rejects it instead of deploying.
     CheckDeployment(Box<ForwardedDeployRequest>),
     /// Cancels the first deployment of an agent, if this node is compiling it.
     CancelDeployment {

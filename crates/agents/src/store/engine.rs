@@ -153,7 +153,7 @@ impl StoreFile {
         for (tenant, count) in mem::take(&mut indexes.dead_letters.evicted) {
             self.lock_metrics().dead_letters_evicted += count;
             let tenant_id = uuid::Uuid::from_u128(tenant);
-            tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.letters_max");
+            tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.dead_letters_max");
         }
     }
 

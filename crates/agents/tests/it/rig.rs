@@ -170,7 +170,7 @@ impl AgentTestNode {
     }
 
     pub(crate) async fn dead_letters(&self) -> Value {
-        self.request(Method::GET, "agent-letters", &json!({})).await.1["data"].take()
+        self.request(Method::GET, "agent-dead-letters", &json!({})).await.1["data"].take()
     }
 
     /// Fetches an agent's current state.

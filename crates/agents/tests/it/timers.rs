@@ -129,7 +129,7 @@ async fn undeliverable_timer_output_is_dead_lettered() {
     // The replay calls the repaired handler, whose broadcast misses one receiver.
     let broadcast = r#"{"capability":"count","selection":"broadcast","performative":"inform"}"#;
     node.deploy("ticker", &startup_timer_module(3_600_000, broadcast, SEND), json!({})).await;
-    node.post("agent-letters/replay", &json!({ "all": true })).await;
+    node.post("agent-dead-letters/retry", &json!({ "all": true })).await;
     wait_until_true(async || {
         node.dead_letters().await[0]["agent"] == "stopped" && fired_timer_count(&node).await == 1
     })

@@ -38,8 +38,7 @@ pub(super) struct ListAnchorsQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Return commitments after this chain position: the `next` value from the previous page. Alias: `after`.
-    #[serde(alias = "after")]
+    /// Return commitments after this chain position: the `next` value from the previous page.
     cursor: Option<u64>,
     /// Page size, up to 1,000. Defaults to 100.
     limit: Option<usize>,
@@ -56,14 +55,6 @@ pub struct AnchorPage {
     pub store_id: StoreId,
     /// The commitments.
     pub data: Vec<CommitmentAnchor>,
-    /// Deprecated: use `data`, which has the same items.
-    #[serde(default)]
-    #[schema(deprecated, required = true)]
-    anchors: Vec<CommitmentAnchor>,
-    /// Deprecated: use the length of `data`.
-    #[serde(default)]
-    #[schema(deprecated, required = true)]
-    count: usize,
     /// The `cursor` for the next page; null on the last page.
     pub next: Option<u64>,
 }
@@ -211,8 +202,7 @@ pub(super) async fn list(
     let last = if rows.len() == limit { rows.last() } else { None };
     let next = last.map(|row| row.commitment.chain.position);
     let StreamId { tenant_id, store_id } = stream;
-    let items = || rows.iter().map(to_commitment_anchor).collect();
-    Ok(Json(AnchorPage { tenant_id, store_id, data: items(), anchors: items(), count: rows.len(), next }))
+    Ok(Json(AnchorPage { tenant_id, store_id, data: rows.iter().map(to_commitment_anchor).collect(), next }))
 }
 
 /// Retrieve a commitment and every transaction sent for it.

@@ -64,8 +64,8 @@ pub(super) fn routes() -> OpenApiRouter<ApprovalService> {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct AuditTrailPageQuery {
-    /// The `next` value from the previous page: the number of the last event scanned. Alias: `after`.
-    #[serde(default, alias = "after")]
+    /// The `next` value from the previous page: the number of the last event scanned.
+    #[serde(default)]
     cursor: u64,
     /// Page size, 1 to 100. Defaults to 20. A short page is not necessarily the last.
     limit: Option<usize>,
@@ -151,8 +151,8 @@ enum AuditExportFormat {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct AuditTrailExportQuery {
-    /// The `x-next-cursor` value from the previous export. Alias: `after`.
-    #[serde(default, alias = "after")]
+    /// The `x-next-cursor` value from the previous export.
+    #[serde(default)]
     cursor: u64,
     /// The file format. Defaults to `csv`. `excel` is CSV with a byte order mark and times that a
     /// spreadsheet recognizes.

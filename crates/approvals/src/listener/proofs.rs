@@ -29,7 +29,7 @@ use crate::api_error::ApprovalApiError;
 use crate::caller::Caller;
 use crate::instance::Instance;
 use crate::objects::objects;
-use crate::proof::{ApprovalProofDocument, ProvenAction, Trusted, hash_of_document, verify};
+use crate::proof::{ApprovalProofDocument, ProvenAction, Pins, hash_of_document, verify};
 use crate::registration::{Registration, ShownRegistration};
 use crate::service::{ApprovalRowFilter, ApprovalService, HISTORY_BYTES_MAX};
 use crate::tables::ApprovalListQuery;
@@ -310,7 +310,7 @@ pub(super) async fn verify_proof(
     text: String,
 ) -> ApprovalApiResult<ProofVerificationResponse> {
     let own_keys = service.line().store.sequencer_keys().await?;
-    let proven = compute(move || verify(&text, &Trusted::default())).await;
+    let proven = compute(move || verify(&text, &Pins::default())).await;
     let proven = proven.map_err(|error| ApprovalApiError::new(500, "INTERNAL_ERROR", error.to_string()))?;
     Ok(success_response(match proven {
         Ok(proven) => ProofVerificationResponse {

@@ -221,8 +221,7 @@ struct PersonChangeBody {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct PeopleListQuery {
-    /// The `next` value from the previous page, or a login. Alias: `after`.
-    #[serde(alias = "after")]
+    /// The `next` value from the previous page, or a login.
     cursor: Option<String>,
     /// Page size, 1 to 100. Defaults to 20.
     limit: Option<usize>,

@@ -24,13 +24,8 @@ pre{background:#f4f4f4;padding:.6rem;margin:0}.approved{color:#176b2c}.rejected,
 /// points.
 fn escape_html(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
-    for character in text.chars() {
+    for character in html_escape::encode_quoted_attribute(text).chars() {
         match character {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            '\'' => safe.push_str("&#39;"),
             '\u{61c}'
             | '\u{200b}'..='\u{200f}'
             | '\u{202a}'..='\u{202e}'
@@ -200,7 +195,7 @@ mod tests {
     fn markup_and_direction_controls_are_escaped() {
         assert_eq!(
             escape_html("<a href='x'>\"&\"</a>"),
-            "&lt;a href=&#39;x&#39;&gt;&quot;&amp;&quot;&lt;/a&gt;"
+            "&lt;a href=&#x27;x&#x27;&gt;&quot;&amp;&quot;&lt;/a&gt;"
         );
         assert_eq!(escape_html("A\u{202e}gnp"), "A⟨202e⟩gnp");
         assert_eq!(

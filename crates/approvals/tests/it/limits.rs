@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::proof::{Pins, verify};
 use bowline_approvals::{Action, NewApprovalInstance, NewPerson};
 use bowline_conformance::events::at;
 use bowline_conformance::{TestDatabase, TestEngine};
@@ -46,7 +46,7 @@ pub(crate) async fn request_at_its_history_size_limit_accepts_decisions_and_its_
     assert_eq!(rig.decide(&cat, id, APPROVED).await.unwrap().status(), "APPROVED");
     let proof = serde_json::to_string(&rig.service.prove(&ann, id, true).await.unwrap()).unwrap();
     assert!(proof.len() < 10 << 20, "{} bytes", proof.len());
-    assert_eq!(verify(&proof, &Trusted::default()).unwrap().instance.status(), "APPROVED");
+    assert_eq!(verify(&proof, &Pins::default()).unwrap().instance.status(), "APPROVED");
 }
 
 pub(crate) async fn delegations_to_one_person_are_limited(database: Arc<TestDatabase>) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::proof::{Pins, verify};
 use bowline_approvals::{
     Action, ApprovalApiError, Assertion, Caller, Credential, Instance, NewPasskey, NewPerson, SignedChallenge,
 };
@@ -119,7 +119,7 @@ pub(crate) async fn passkey_reset_takes_effect_after_a_day_and_is_reported_in_pr
 
     let proof = serde_json::to_string(&rig.service.prove(&admin, request, true).await.unwrap()).unwrap();
     assert!(proof.contains("bowline-approval-proof/3"));
-    let report = verify(&proof, &Trusted::default()).unwrap().report(&Policy::default()).unwrap();
+    let report = verify(&proof, &Pins::default()).unwrap().report(&Policy::default()).unwrap();
     assert!(matches!(&report.warnings[..], [only] if only.contains("administrator's reset")), "{report:?}");
 }
 
@@ -201,5 +201,5 @@ pub(crate) async fn a_passkey_that_changed_owners_votes_once(database: Arc<TestD
     let approved = rig.decide(&rig.sign_in("dan").await, request, APPROVED).await.unwrap();
     assert_eq!(approved.status(), "APPROVED");
     let proof = serde_json::to_string(&rig.service.prove(&admin, request, true).await.unwrap()).unwrap();
-    verify(&proof, &Trusted::default()).unwrap();
+    verify(&proof, &Pins::default()).unwrap();
 }

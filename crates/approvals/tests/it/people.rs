@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use bowline_approvals::proof::{Proven, Trusted, verify};
+use bowline_approvals::proof::{Proven, Pins, verify};
 use bowline_approvals::{
     Action, ApprovalApiError, NewPerson, PersonChange, WalletChallengeResponse, approvals_stream,
 };
@@ -139,7 +139,7 @@ pub(crate) async fn wallet_signature_is_bound_to_one_decision(database: Arc<Test
 
     // The proof file alone is also enough to verify the wallet's signature.
     let proof = serde_json::to_string(&rig.service.prove(&ann, first, true).await.unwrap()).unwrap();
-    let proven = verify(&proof, &Trusted::default()).unwrap();
+    let proven = verify(&proof, &Pins::default()).unwrap();
     assert_eq!(proven_wallets(&proven), [key.to_hex_string()]);
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_approvals::proof::{Flaw, Trusted, hash_of_document, page, verify};
+use bowline_approvals::proof::{Flaw, Pins, hash_of_document, page, verify};
 use bowline_approvals::{
     Action, Actor, ApprovalApiError, EventPosition, Instance, Method, NewApprovalInstance, Objection, Record,
     ReviewedState, Roles,
@@ -201,7 +201,7 @@ pub(crate) async fn proof_omits_anchors_removed_by_a_reorg(database: Arc<TestDat
     for is_anchored in [false, true, false] {
         set_anchored(&database, is_anchored).await;
         let proof = serde_json::to_string(&rig.service.prove(&ann, id, false).await.unwrap()).unwrap();
-        let proven = verify(&proof, &Trusted::default()).unwrap();
+        let proven = verify(&proof, &Pins::default()).unwrap();
         assert_eq!(proven.anchors.iter().any(|anchor| anchor.chain_id == 8453), is_anchored);
         assert_eq!(proven.steps.len(), 2, "the chain changes nothing of the approval");
     }
@@ -221,7 +221,7 @@ pub(crate) async fn proof_verification_detects_changes_and_omissions(database: A
     assert_eq!(rig.service.prove(&ann, id, false).await.unwrap_err().code(), "NOT_COMMITTED");
     let mut proof = rig.service.prove(&ann, id, true).await.unwrap();
     let text = serde_json::to_string(&proof).unwrap();
-    let trusted = Trusted { sequencer_key: Some(signer().key.public()), roots: Vec::new() };
+    let trusted = Pins { sequencer_keys: vec![signer().key.public()], roots: Vec::new() };
     let proven = verify(&text, &trusted).unwrap();
     assert_eq!((proven.instance.status(), proven.steps.len()), ("APPROVED", 5));
     assert_eq!(proven.instance, rig.service.instance(&ann, id).await.unwrap());
@@ -261,9 +261,9 @@ pub(crate) async fn proof_verification_detects_changes_and_omissions(database: A
     let anchored = serde_json::to_string(&rig.service.prove(&ann, id, false).await.unwrap()).unwrap();
     let anchors = verify(&anchored, &trusted).unwrap().anchors;
     assert!(anchors.iter().all(|anchor| anchor.chain_id == 8453) && !anchors.is_empty(), "{anchors:?}");
-    let wrong_key = Trusted { sequencer_key: Some(agent_key().public()), roots: Vec::new() };
+    let wrong_key = Pins { sequencer_keys: vec![agent_key().public()], roots: Vec::new() };
     assert!(matches!(verify(&text, &wrong_key), Err(Flaw::Event { place: 1, .. })));
-    let of_others = Trusted { sequencer_key: None, roots: vec![Hash::ZERO] };
+    let of_others = Pins { sequencer_keys: Vec::new(), roots: vec![Hash::ZERO] };
     assert!(matches!(verify(&text, &of_others), Err(Flaw::Commitment(_))));
     assert!(matches!(verify("{}", &trusted), Err(Flaw::Unreadable(_))));
 

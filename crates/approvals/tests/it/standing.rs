@@ -283,12 +283,12 @@ pub(crate) async fn a_request_follows_its_requester_to_another_department(databa
     }
     let id = rig.draft(&ann, rig.publish_template(None, template).await).await;
     rig.decide(&ann, id, PENDING).await.unwrap();
-    assert_eq!(rig.decide(&bob, id, APPROVED).await.unwrap().proof_format(), 2);
+    rig.decide(&bob, id, APPROVED).await.unwrap();
     assert_eq!(rig.inbox_size(&cat).await, 0);
     rig.set_affiliation(ann_id, None, Some("Legal".to_owned())).await;
     assert_eq!((rig.inbox_size(&bob).await, rig.inbox_size(&cat).await), (0, 1));
     let after = rig.decide(&cat, id, APPROVED).await.unwrap();
-    assert_eq!((after.state, after.votes.len(), after.proof_format()), (PENDING, 1, 3));
+    assert_eq!((after.state, after.votes.len()), (PENDING, 1));
 }
 
 pub(crate) async fn a_request_without_a_submission_step_reaches_its_approvers(database: Arc<TestDatabase>) {

@@ -105,7 +105,7 @@ impl RpcCallError {
     pub(super) fn new(code: SidecarRpcErrorCode, data: impl Into<Value>) -> Self {
         let data: Value = data.into();
         let data = match data {
-            Value::String(reason) => Value::String(truncate_reason(reason)),
+            Value::String(reason) => Value::String(bowline_types::abbreviate(&reason, REASON_CHARS_MAX)),
             data => data,
         };
         Self { code, message: code.message(), data, is_away: false, is_undecodable: false }
@@ -166,14 +166,6 @@ impl From<BinaryPortError> for RpcCallError {
     }
 }
 
-fn truncate_reason(mut reason: String) -> String {
-    let end = reason.char_indices().nth(REASON_CHARS_MAX).map(|(end, _)| end);
-    if let Some(end) = end {
-        reason.truncate(end);
-        reason.push('…');
-    }
-    reason
-}
 
 #[cfg(test)]
 mod tests {

@@ -84,6 +84,6 @@ pub(crate) fn routes() -> Routes<ChainRouteState> {
         .with(routes!(operators::promote))
         .with(routes!(clock::accept))
         .with(routes!(operators::snapshots, operators::write_snapshot))
-        .with(routes!(operators::letters).with_alias("/api/v1/chain/bridge/dead-letters"))
+        .with(routes!(operators::letters))
         .with(routes!(operators::retry))
 }

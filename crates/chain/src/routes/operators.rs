@@ -189,7 +189,7 @@ pub struct BridgeDeadLetterPage {
 }
 
 /// List writes that the external ledger permanently rejected.
-#[utoipa::path(get, path = "/api/v1/chain/bridge/letters", operation_id = "outside_letters", tag = "chain", params(BridgeDeadLetterQuery), responses(
+#[utoipa::path(get, path = "/api/v1/chain/bridge/dead-letters", operation_id = "outside_letters", tag = "chain", params(BridgeDeadLetterQuery), responses(
     (status = 200, description = "A page of writes; empty if the bridge is disabled", body = BridgeDeadLetterPage),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
 pub(super) async fn letters(

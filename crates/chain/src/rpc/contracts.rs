@@ -57,8 +57,7 @@ pub(super) async fn proof(chain: &Chain, request: GetProofParams) -> Result<GetP
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListContractsParams {
-    /// The `next` value from the previous page. Alias: `after`.
-    #[serde(alias = "after")]
+    /// The `next` value from the previous page.
     cursor: Option<String>,
     limit: Option<usize>,
 }

@@ -23,12 +23,12 @@ const PUBLIC_PATHS: [&str; 8] = [
     "/sso",
     "/status",
     "/metrics",
-    "/health/figures",
+    "/health/counters",
     "/api/v1/sequencer/keys",
 ];
 
 /// The metrics endpoints, which are open to local callers and to administrators.
-const LOCAL_ONLY_PATHS: [&str; 2] = ["/metrics", "/health/figures"];
+const LOCAL_ONLY_PATHS: [&str; 2] = ["/metrics", "/health/counters"];
 
 /// The paths of the indexer's status listener, which is public by design. It is read-only and reports only
 /// statistics.

@@ -68,9 +68,9 @@ pub(crate) async fn durable_messages_survive_repeated_kills(site: Arc<TestEnviro
     }
     // The same message may be in flight during two kills. It then becomes a dead letter, which an operator
     // replays.
-    for letter in team.api.get("/api/v1/agent-letters").await.json()["data"].as_array().unwrap() {
+    for letter in team.api.get("/api/v1/agent-dead-letters").await.json()["data"].as_array().unwrap() {
         assert_eq!(letter["problem"], "the process terminated twice while handling this message");
-        team.post_change("agent-letters/replay", json!({ "message_ids": [letter["message_id"]] })).await;
+        team.post_change("agent-dead-letters/retry", json!({ "message_ids": [letter["message_id"]] })).await;
     }
     for promise in promises {
         team.until_idle(promise).await;
@@ -135,15 +135,15 @@ pub(crate) async fn crashing_agent_is_quarantined_until_restarted(site: Arc<Test
 
     // A durable message gets three attempts. It is then kept as a dead letter until someone retries or
     // deletes it.
-    person.run(&format!("agent letters delete --all --yes {ours}")).await.assert_exit_code(0);
+    person.run(&format!("agent dead-letters delete --all --yes {ours}")).await.assert_exit_code(0);
     let mut message = increment_message("crasher", "at_least_once");
     message["content"] = json!({ "how": "error" });
     assert_eq!(team.send(&message).await.status, 202);
-    let letters = async || person.run_json(&format!("agent letters list {ours}")).await["data"].clone();
+    let letters = async || person.run_json(&format!("agent dead-letters list {ours}")).await["data"].clone();
     until(async || letters().await[0]["message_id"] == message["message_id"]).await;
     let letter = letters().await[0].clone();
     assert_eq!((&letter["attempts"], &letter["reason"]), (&json!(3), &json!("handler_failed")));
-    person.run(&format!("agent letters retry --agent crasher {ours}")).await.assert_exit_code(0);
+    person.run(&format!("agent dead-letters retry --agent crasher {ours}")).await.assert_exit_code(0);
     until(async || letters().await[0]["message_id"].as_str().is_some_and(|id| letter["message_id"] != id))
         .await;
 }
@@ -295,7 +295,7 @@ async fn queued_count(team: &AgentTestOrganization, name: &str) -> u64 {
 }
 
 async fn dead_letter_count(team: &AgentTestOrganization, agent: &str) -> u64 {
-    let page = team.api.get(&format!("/api/v1/agent-letters?limit=100&agent={agent}")).await.json();
+    let page = team.api.get(&format!("/api/v1/agent-dead-letters?limit=100&agent={agent}")).await.json();
     assert!(page["next"].is_null());
     let letters = page["data"].as_array().unwrap().iter();
     letters.filter(|letter| letter["sender"] != "router" && letter["content"].is_null()).count() as u64
@@ -391,7 +391,7 @@ pub(crate) async fn forwarded_messages_are_queued_beyond_the_mailbox_limit_witho
 }
 
 pub(crate) async fn undeliverable_messages_can_be_replayed(site: Arc<TestEnvironment>) {
-    let limits = json!({ "chain_max": 10, "letters_max": 6, "mailboxes_mib": 1 });
+    let limits = json!({ "chain_max": 10, "dead_letters_max": 6, "mailboxes_mib": 1 });
     let node = site.node_spec("data").config(&settings(&limits)).start().await;
     let team = AgentTestOrganization::create(&node);
     let noisy = AgentTestOrganization::create(&node);
@@ -409,7 +409,7 @@ pub(crate) async fn undeliverable_messages_can_be_replayed(site: Arc<TestEnviron
 
     team.deploy("counter", "counter", json!({ "manifest": { "resources": { "mailbox": 1 } } })).await;
     team.post_change("agents/counter/suspend", json!({})).await;
-    assert_eq!(team.post_change("agent-letters/replay", json!({ "agent": "counter" })).await["count"], 1);
+    assert_eq!(team.post_change("agent-dead-letters/retry", json!({ "agent": "counter" })).await["count"], 1);
     // Client messages are rejected before the mailbox overflow reaches its quota.
     let large = json!({ "to": "relay", "performative": "inform", "delivery": "exactly_once", "content": "x".repeat(100_000) });
     for status in [202, 202, 202, 202, 202, 202, 503] {

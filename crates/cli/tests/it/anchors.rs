@@ -217,7 +217,7 @@ pub(crate) async fn operator_inspects_and_retries_anchors(site: Arc<TestEnvironm
         shown.assert_exit_code(0).stdout.contains("SENT AT") && shown.stdout.contains(" own "),
         "{shown:?}"
     );
-    let found = stream.command(&site, &format!("anchors verify {first}")).await;
+    let found = stream.command(&site, &format!("anchors check {first}")).await;
     assert!(found.assert_exit_code(0).stdout.contains("on the chain   yes"), "{found:?}");
     let listed = stream.command(&site, "commitments list STREAM --all").await;
     assert!(listed.assert_exit_code(0).stdout.contains("block "), "{listed:?}");
@@ -230,7 +230,7 @@ pub(crate) async fn operator_inspects_and_retries_anchors(site: Arc<TestEnvironm
     );
     let retried = stream.command(&site, "anchors retry --all").await;
     assert!(retried.assert_exit_code(0).stdout.starts_with("0 streams"), "{retried:?}");
-    let none = stream.command(&site, &format!("anchors verify {tenant}")).await;
+    let none = stream.command(&site, &format!("anchors check {tenant}")).await;
     assert!(none.assert_exit_code(1).stderr.contains("BATCH_NOT_FOUND"), "{none:?}");
     // The legacy paths give the same responses.
     let old = api.get(&format!("/api/v1/anchor/{first}/verify")).await.json();

@@ -10,7 +10,6 @@ use uuid::Uuid;
 
 use crate::agents_node::AgentTestOrganization;
 use crate::apply::SECRET;
-use crate::feature_levels::{STATUS, append_action, connect_as_old_node};
 use crate::node::{ADMIN_KEY, FinishedCommand, Node, bowline_with_env};
 use crate::site::{TestEnvironment, closed_url};
 
@@ -36,13 +35,6 @@ mod embedded {
     }
 }
 
-mod external {
-    tests! { Postgres:
-        apply_dry_run {
-            dry_run_checks_feature_level_without_recording_usage,
-        }
-    }
-}
 
 const CRATES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -326,23 +318,6 @@ pub(crate) async fn upgrade_is_validated_against_agent_state(site: Arc<TestEnvir
     assert_eq!(count("a").await, 2);
 }
 
-pub(crate) async fn dry_run_checks_feature_level_without_recording_usage(site: Arc<TestEnvironment>) {
-    let target = ApplyTestTarget::start(Arc::clone(&site), json!({})).await;
-    let file = json!({
-        "schemas": [with_field(schema("long"), "schema", json!({ "pattern": "^.{0,1000}$" }))],
-        "workflows": [with_field(workflow(["MACHINE"; 2]), "distinctApprovers", json!(true))],
-        "settings": { "inline_contract_calls": false },
-        "actions": [action("a")],
-        "agents": [agent("a", "echo", &json!({ "events": ["order.*"] }))],
-        "triggers": [trigger("t")],
-        "inbound_sources": [source("s")],
-    });
-    let rollbacks = async || target.node.api().get(STATUS).await.json()["rollback"].take();
-    let before = rollbacks().await;
-    target.apply(&file, &["--dry-run"]).await.assert_exit_code(0);
-    assert_eq!(rollbacks().await, before);
-    let _session = connect_as_old_node(&site, "straggler").await;
-    for (section, content) in file.as_object().unwrap() {
-        target.assert_rejected(json!({ section: content }), &["feature level", "straggler"]).await;
-    }
+fn append_action() -> Value {
+    json!({"action_type": "append_event", "config": {"event_type": "seen", "entity_type": "order", "entity_id": "1"}})
 }

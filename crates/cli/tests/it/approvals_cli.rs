@@ -37,7 +37,11 @@ struct ApprovalsCliUser {
 
 impl ApprovalsCliUser {
     async fn run(&self, code: i32, line: &str) -> FinishedCommand {
-        let ended = self.person.run(&format!("{} {line}", self.prefix)).await;
+        let line = match line.strip_prefix("workflows ") {
+            Some(line) => format!("{} {line}", self.prefix.replacen("approvals", "workflows", 1)),
+            None => format!("{} {line}", self.prefix),
+        };
+        let ended = self.person.run(&line).await;
         ended.assert_exit_code(code);
         ended
     }
@@ -75,8 +79,8 @@ pub(crate) async fn decision_must_match_the_subcommand_and_the_request_version_l
     site: Arc<TestEnvironment>,
 ) {
     let (_node, [admin, requester, approver]) = start(&site).await;
-    site.write("example.json", admin.run(0, "templates --example").await.stdout);
-    let workflow = admin.id("templates --publish example.json").await;
+    site.write("example.json", admin.run(0, "workflows example").await.stdout);
+    let workflow = admin.id("workflows publish example.json").await;
     let request =
         format!(r#"request {workflow} --title printer --values {{"amount":300}} --document offer.txt"#);
     let id = requester.id(&request).await;
@@ -87,7 +91,7 @@ pub(crate) async fn decision_must_match_the_subcommand_and_the_request_version_l
     let forbidden = requester.person.run(&format!("{} approve {id} --to 10", requester.prefix)).await;
     assert!(forbidden.stderr.contains("APPROVER"), "{forbidden:?}");
 
-    let seen = approver.data(&format!("instances {id}")).await["version"].take();
+    let seen = approver.data(&format!("show {id}")).await["version"].take();
     site.write("offer.txt", "30000");
     requester.run(0, &format!("attach {id} offer.txt")).await;
     // Only `instances ID` updates the version that the approver has seen.
@@ -96,7 +100,7 @@ pub(crate) async fn decision_must_match_the_subcommand_and_the_request_version_l
         assert!(approver.run(1, &format!("approve {id}")).await.stderr.contains("documents changed"));
     }
     approver.run(1, &format!("approve {id} --if-version {seen}")).await;
-    approver.run(0, &format!("instances {id}")).await;
+    approver.run(0, &format!("show {id}")).await;
     assert_eq!(approver.run(0, &format!("download {id} offer.txt --out -")).await.stdout, "30000");
     requester.run(0, &format!("comment {id} urgent")).await;
     assert_eq!(approver.data(&format!("approve {id}")).await["status"], "APPROVED");
@@ -115,13 +119,13 @@ pub(crate) async fn approval_requests_have_typed_fields_and_are_created_idempote
     site.write("order.yaml", windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());
     assert!(
         admin
-            .run(0, "templates --publish order.yaml")
+            .run(0, "workflows publish order.yaml")
             .await
             .stderr
             .contains("(Rejected) has the outcome rejected")
     );
-    assert!(admin.run(0, "templates --check order.yaml").await.stderr.contains("--update"));
-    assert_eq!(admin.data("templates --publish order.yaml --update").await["version"], 2);
+    assert!(admin.run(0, "workflows check order.yaml").await.stderr.contains("workflows update"));
+    assert_eq!(admin.data("workflows update order.yaml").await["version"], 2);
 
     for invalid in ["amount=1,000", "amount=12.000", "amout=1", "code=1"] {
         requester.run(2, &format!("request order --title desk --field {invalid}")).await;
@@ -158,20 +162,20 @@ pub(crate) async fn approval_requests_have_typed_fields_and_are_created_idempote
         json!({ "amount": 650, "code": "123" })
     );
 
-    let shown = requester.run(0, &format!("instances {id}")).await.stdout;
+    let shown = requester.run(0, &format!("show {id}")).await.stdout;
     assert!(shown.contains("amount: 650\nfields\n") && shown.contains(": \"123\"\n"), "{shown}");
     let own = approver.run(0, "request order --title chair --field amount=1").await;
     assert!(own.stderr.contains("nobody can approve"), "{own:?}");
     let blocked =
-        field_values(&admin.run(0, "instances --blocked --output json").await.json(0), "id").concat();
+        field_values(&admin.run(0, "list --blocked --output json").await.json(0), "id").concat();
     admin.run(0, &format!("reassign {blocked} requester --reason conflict --if-version 2")).await;
-    requester.run(0, &format!("instances {blocked}")).await;
+    requester.run(0, &format!("show {blocked}")).await;
     assert_eq!(requester.data(&format!("approve {blocked}")).await["status"], "APPROVED");
 
-    let hash = admin.data(&format!("instances {blocked}")).await["proofHash"].take();
-    let approved = admin.run(0, "instances --status APPROVED --csv").await.stdout;
+    let hash = admin.data(&format!("show {blocked}")).await["proofHash"].take();
+    let approved = admin.run(0, "list --status APPROVED --csv").await.stdout;
     assert!(approved.contains(&format!(r#","requester",{hash},"#)), "{approved}");
-    let csv = admin.run(0, "instances --search DESK --since 2020-01-01 --csv").await.stdout;
+    let csv = admin.run(0, "list --search DESK --since 2020-01-01 --csv").await.stdout;
     assert!(
         csv.starts_with("\u{feff}\"id\",") && csv.ends_with(",650,\"'123\"\r\n") && csv.lines().count() == 2,
         "{csv}"

@@ -80,7 +80,7 @@ pub(crate) async fn only_the_assigned_customer_can_confirm_and_the_customer_cann
         assert_eq!(perform_action(who, &id, action, body).await, expected, "{action}");
     }
     let (status, proof) = company.prove(&id).await;
-    assert_eq!((status, &proof["format"]), ("APPROVED", &json!("bowline-approval-proof/1")));
+    assert_eq!((status, &proof["format"]), ("APPROVED", &json!("bowline-approval-proof/3")));
     let trail = customer.get(&format!("/api/v1/audit/instance/{id}")).await.text;
     assert!(trail.contains(r#""actor":"customer","method":"password","onBehalfOf":"requester""#), "{trail}");
     let listed = format!("{REQUESTS}?customerId={}", customer_id.as_str().unwrap());

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_approvals::STORE_ID;
-use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::proof::{Pins, verify};
 use bowline_types::TenantId;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ impl ApprovalTestCompany {
         let committed = admin.post(&format!("/api/v1/compliance-proofs/instance/{id}"), "").await;
         assert!(committed.status < 300, "{}", committed.text);
         let proof = admin.get(&format!("/api/v1/compliance-proofs/export/{id}")).await;
-        (verify(&proof.text, &Trusted::default()).unwrap().instance.status(), proof.json())
+        (verify(&proof.text, &Pins::default()).unwrap().instance.status(), proof.json())
     }
 }
 
@@ -111,18 +111,11 @@ pub(crate) async fn a_missing_outcome_never_means_approved(site: Arc<TestEnviron
         .push(json!({"fromState": 1, "toState": 30, "name": "Cancel"}));
     let workflow = company.publish(template.clone()).await;
     let approver = &company.approvers[0];
-    for (who, state, status, format) in [
-        (approver, 11, "REJECTED", 1),
-        (approver, 10, "APPROVED", 1),
-        (&company.requester, 30, "CANCELLED", 2),
-    ] {
+    for (who, state, status) in
+        [(approver, 11, "REJECTED"), (approver, 10, "APPROVED"), (&company.requester, 30, "CANCELLED")] {
         let id = submit_request(&company.requester, &workflow, json!({})).await;
         assert_eq!(vote(who, &id, state).await, status);
-        let (verified, proof) = company.prove(&id).await;
-        assert_eq!(
-            (verified, &proof["format"]),
-            (status, &json!(format!("bowline-approval-proof/{format}")))
-        );
+        assert_eq!(company.prove(&id).await.0, status);
     }
     let stored = approver.get(&format!("{WORKFLOWS}/{}", workflow["id"].as_str().unwrap())).await.json();
     assert_eq!(stored["data"]["inferredOutcomes"][1]["outcome"], "rejected");

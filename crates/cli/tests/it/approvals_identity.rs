@@ -78,16 +78,16 @@ pub(crate) async fn administrators_set_managers_and_delegations(site: Arc<TestEn
     let manager = org.user_api("manager").await;
     let admin = CliUser::with_key(&site, &node, &org.sign_in_token("admin").await);
     let line =
-        |arguments: &str| format!("approvals --approvals-url {} {arguments}", org.listener_api.address());
+        |arguments: &str| format!("people --approvals-url {} {arguments}", org.listener_api.address());
     let run = async |arguments: &str| admin.run_json(&line(arguments)).await["data"].take();
 
-    let buyer = run("add-person buyer --roles REQUESTER,APPROVER --manager manager --department Sales").await;
+    let buyer = run("add buyer --roles REQUESTER,APPROVER --manager manager --department Sales").await;
     assert_eq!((&buyer["managerId"], &buyer["roles"]), (&manager_id, &json!(["APPROVER", "REQUESTER"])));
-    let changed = run("change-person buyer --manager=").await;
+    let changed = run("update buyer --manager=").await;
     assert_eq!((&changed["managerId"], &changed["department"]), (&Value::Null, &json!("Sales")));
     assert!(
         admin
-            .run(&line("change-person buyer --manager buyer"))
+            .run(&line("update buyer --manager buyer"))
             .await
             .assert_exit_code(2)
             .stderr

@@ -78,7 +78,7 @@ pub(crate) async fn person_creates_request_with_cli(site: Arc<TestEnvironment>) 
     let approvals = format!("approvals --approvals-url {}", org.listener_api.address());
     site.write(
         "purchase.json",
-        &anyone.run("approvals templates --example").await.assert_exit_code(0).stdout,
+        &anyone.run("workflows example").await.assert_exit_code(0).stdout,
     );
     let operator = CliUser::with_key(&site, &node, ADMIN_KEY);
     let publish =

@@ -269,7 +269,7 @@ pub(crate) async fn blocks_are_anchored_on_the_external_ledger(site: Arc<TestEnv
     .await;
     let bridge = status(&node.api()).await["bridge"].clone();
     assert_eq!((&bridge["connected"], &bridge["failed"]), (&json!(true), &json!(0)), "{bridge}");
-    for line in ["chain dead-letters", "chain letters", "dead-letters list --kind chain"] {
+    for line in ["chain dead-letters", "dead-letters list --kind chain"] {
         assert_eq!(person.run_json(line).await["data"], json!([]));
     }
     person.run(&format!("chain retry {COUNTER_CONTRACT}")).await.assert_exit_code(2);

@@ -219,7 +219,7 @@ pub(crate) async fn a_takeover_keeps_the_budget_dead_letters_and_transaction_ids
     chain["bridge"]["credits"] = json!({ "daily_budget": 20 });
     let stats = async |node: &Node| node.api().get("/bridge/stats").await.json();
     let letters =
-        async |node: &Node| node.api().get("/api/v1/chain/bridge/letters").await.json()["data"].clone();
+        async |node: &Node| node.api().get("/api/v1/chain/bridge/dead-letters").await.json()["data"].clone();
     let mut first = start_chain_node(&site.node_spec("first").config(&settings(&chain))).await;
     deploy(&first).await;
     let mut second = start_chain_node(&site.node_spec("second").config(&settings(&chain))).await;

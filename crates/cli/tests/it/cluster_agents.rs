@@ -151,7 +151,7 @@ pub(crate) async fn every_node_serves_every_agent(site: Arc<TestEnvironment>) {
     assert_eq!(two.api.request("DELETE", "/api/v1/agents/crasher?force=true", "").await.status, 204);
     for team in [one, two, three] {
         team.api.get("/api/v1/agents/crasher").await.assert_error(404, "AGENT_NOT_FOUND");
-        assert_eq!(field_values(&get(team, "agent-letters").await["data"], "agent"), ["crasher"; 3]);
+        assert_eq!(field_values(&get(team, "agent-dead-letters").await["data"], "agent"), ["crasher"; 3]);
         let team = if site.database_url().is_some() { team } else { one };
         let events = format!(
             "/api/v1/ves/events?tenant_id={}&store_id={AGENTS_STORE_ID}&from=1&limit=100",
@@ -296,7 +296,7 @@ pub(crate) async fn queued_messages_replay_once_in_order_with_current_credential
         field_values(&get(one, "conversations/queued").await["hops"], "content"),
         field_values(&json!(messages), "content")
     );
-    assert_eq!(field_values(&get(one, "agent-letters").await["data"], "reason"), ["not_allowed"]);
+    assert_eq!(field_values(&get(one, "agent-dead-letters").await["data"], "reason"), ["not_allowed"]);
 }
 
 pub(crate) async fn a_message_that_keeps_killing_its_node_becomes_a_dead_letter(site: Arc<TestEnvironment>) {
@@ -323,7 +323,7 @@ pub(crate) async fn a_message_that_keeps_killing_its_node_becomes_a_dead_letter(
         cluster.start(1, "").await;
     }
     until(async || team.agent("slow").await["messages_handled"] == 1).await;
-    let letters = get(&team, "agent-letters").await;
+    let letters = get(&team, "agent-dead-letters").await;
     assert_eq!(
         field_values(&letters["data"], "problem"),
         ["the process terminated twice while handling this message"]

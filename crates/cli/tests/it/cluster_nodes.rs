@@ -257,8 +257,9 @@ impl TestCluster {
 
     /// Writes a fake release: a script that runs the binary under test and is much smaller than it.
     pub(crate) fn write_release(&self, name: &str) {
-        self.site
-            .write(name, format!("#!/bin/sh\nexec {} \"$@\"\n", self.site.path("programs/caxton").display()));
+        let caxton = self.site.path("programs/caxton");
+        let level = format!("[ \"$1 $2\" != \"upgrade level\" ] || exec {} \"$@\"", crate::node::BINARY);
+        self.site.write(name, format!("#!/bin/sh\n{level}\nexec {} \"$@\"\n", caxton.display()));
     }
 
     fn url(&self, node: u8) -> String {

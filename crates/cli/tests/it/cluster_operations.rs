@@ -122,7 +122,12 @@ pub(crate) async fn five_nodes_upgrade_under_load_and_lose_nothing(site: Arc<Tes
     for (setting, member) in [("source", "source"), ("keys", "public_key")] {
         cluster.overrides.push(format!("cluster.upgrade.{setting}={}", signed[member].as_str().unwrap()));
     }
+    site.write("other", "#!/bin/sh\necho 99\n");
+    let sign_other = "cluster upgrade sign other --into releases --version v8.0.0 --key release.key";
+    cluster.caxton(1, sign_other).await.assert_exit_code(0);
     cluster.form(5).await;
+    let rejected = cluster.caxton(2, "cluster upgrade start --version v8.0.0").await;
+    assert!(rejected.assert_exit_code(1).stdout.contains("storage level"), "{rejected:?}");
     let rejected = cluster.caxton(2, "cluster upgrade start --version v6.6.6").await;
     assert!(rejected.assert_exit_code(1).stdout.contains("no valid signature"), "{rejected:?}");
 
@@ -170,6 +175,16 @@ pub(crate) async fn five_nodes_upgrade_under_load_and_lose_nothing(site: Arc<Tes
         "{status}"
     );
     cluster.caxton(5, "cluster verify").await.assert_exit_code(0);
+
+    cluster.caxton(5, "cluster upgrade rollback").await.assert_exit_code(0);
+    until(async || {
+        let members = cluster.status(3).await["members"].take();
+        let installed = concat!("v", env!("CARGO_PKG_VERSION"));
+        members.as_array().is_some_and(|members| members.iter().all(|member| member["version"] == installed))
+    })
+    .await;
+    cluster.until_healthy().await;
+    assert_total(&teams[0], "counter", acknowledged).await;
 }
 
 pub(crate) async fn a_backup_restores_to_a_cluster_of_another_size(site: Arc<TestEnvironment>) {

@@ -79,9 +79,9 @@ pub(crate) async fn cli_appends_reads_proves_and_verifies(site: Arc<TestEnvironm
     person.run("events list").await.assert_exit_code(0);
 
     let id = listed["events"][0]["event_id"].as_str().unwrap().to_owned();
-    let event = person.run(&format!("events get {id} --output json")).await;
+    let event = person.run(&format!("events show {id} --output json")).await;
     site.write("event.json", &event.assert_exit_code(0).stdout);
-    assert_eq!(person.run(&format!("events get {}", Uuid::new_v4())).await.code, Some(1));
+    assert_eq!(person.run(&format!("events show {}", Uuid::new_v4())).await.code, Some(1));
     assert_eq!(person.run_json("keys list").await["data"].as_array().unwrap().len(), 1);
     cli_registers_and_tests_schemas(&person, &site).await;
     appended_events_pass_cli_verification(&person).await;
@@ -90,13 +90,13 @@ pub(crate) async fn cli_appends_reads_proves_and_verifies(site: Arc<TestEnvironm
 
 async fn cli_registers_and_tests_schemas(person: &CliUser, site: &TestEnvironment) {
     site.write("schema.json", r#"{"required":["id"],"properties":{"id":{"type":"integer"}}}"#);
-    let put = "schemas put schema.json --event-type order.paid --description Paid";
+    let put = "schemas create schema.json --event-type order.paid --description Paid";
     let schema = person.run_json(put).await;
     assert_eq!((&schema["version"], &schema["compatibility"]), (&json!(1), &json!("backward")));
     let id = schema["id"].as_str().unwrap();
     assert!(person.run(put).await.assert_exit_code(0).stderr.contains("version 1"));
     site.write("schema.json", r#"{"required":["id","total"]}"#);
-    let refused = person.run("schemas put schema.json --event-type order.paid").await;
+    let refused = person.run("schemas create schema.json --event-type order.paid").await;
     assert!(refused.assert_exit_code(2).stderr.contains("requires `total`"), "{refused:?}");
     for line in ["schemas list", "schemas list --event-type order.paid", &format!("schemas show {id}")] {
         assert!(person.run(line).await.assert_exit_code(0).stdout.contains(id), "{line}");

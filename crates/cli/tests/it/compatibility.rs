@@ -1,6 +1,6 @@
-//! Tests of behaviour that programs written for earlier releases depend on.
+//! Tests of documented behaviour that users' programs depend on.
 //!
-//! `released_data` and `released_interface` cover the contents of the recordings in `fixtures/`.
+//! `released_data` covers the contents of the recordings in `fixtures/`.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::client::TestApiClient;
 use crate::commands::CliUser;
 use crate::node::{ADMIN_KEY, BINARY, bowline};
 use crate::receiver::TestWebhookReceiver;
-use crate::released_interface::items;
+use crate::released_node::items;
 use crate::released_node::{FIXTURES, read_json, read_text};
 use crate::site::{TestEnvironment, until};
 
@@ -84,7 +84,7 @@ pub(crate) async fn an_api_key_is_rotated_repeatedly(site: Arc<TestEnvironment>)
     let (leaked, path) = create_key(&api, &author).await;
     let (own, _) = create_key(&leaked, &author).await;
     let command = path
-        .replace("/api/v1/api-keys/", "api-keys revoke --revoke-made ")
+        .replace("/api/v1/api-keys/", "api-keys revoke --revoke-created ")
         .replace("?tenant_id=", " --tenant ");
     assert_eq!(CliUser::with_key(&site, &node, own.key()).run_json(&command).await["made_revoked"], 1);
 }
@@ -107,7 +107,7 @@ pub(crate) async fn reads_honour_redundant_tenant_and_store_parameters(site: Arc
     let tenant = format!("tenant_id={}", author.stream.tenant_id);
     let stream = format!("{tenant}&storeId={}&_=1", author.stream.store_id);
     for (path, member, counts) in [
-        ("/api/v1/ves/streams", "streams", [3, 2, 1]),
+        ("/api/v1/ves/streams", "data", [3, 2, 1]),
         ("/api/v1/deliveries", "data", [3, 2, 1]),
         ("/v1/commitments/pending", "commitments", [3, 2, 1]),
         ("/api/v1/triggers", "data", [2, 1, 1]),
@@ -178,7 +178,7 @@ pub(crate) async fn a_trigger_beyond_current_limits_fires_and_a_damaged_one_is_r
     assert!(enabled.status == 400 && enabled.text.contains("is damaged"), "{}", enabled.text);
 }
 
-pub(crate) async fn long_stream_list_has_streams_and_data_fields(site: Arc<TestEnvironment>) {
+pub(crate) async fn a_long_stream_list_is_complete(site: Arc<TestEnvironment>) {
     let node = site.node_spec("data").start().await;
     let api = node.api();
     let author = TestEventAuthor::registered(&api).await;
@@ -187,8 +187,7 @@ pub(crate) async fn long_stream_list_has_streams_and_data_fields(site: Arc<TestE
         author.in_other_store().append_events(&api, 1).await;
     }
     let list = api.get("/api/v1/ves/streams").await.json();
-    assert_eq!((items(&list["streams"]).count(), &list["count"]), (count, &json!(count)));
-    assert_eq!(list["streams"], list["data"]);
+    assert_eq!((items(&list["data"]).count(), &list["count"]), (count, &json!(count)));
 }
 
 pub(crate) async fn inclusion_proof_without_event_is_valid(site: Arc<TestEnvironment>) {
@@ -210,10 +209,6 @@ pub(crate) async fn scripts_delete_without_a_prompt(site: Arc<TestEnvironment>) 
     let author = TestEventAuthor::registered(&api).await;
     let trigger = create_trigger(&api, &author, &TestWebhookReceiver::start().await).await;
     let (schema, letter) = create_dead_letter(&api, &author).await;
-    // These command spellings are hidden aliases.
-    for command in ["queue stats", "triggers list --offset 0", "deliveries purge --yes"] {
-        person.run_json(command).await;
-    }
     for (kind, id) in [("triggers", trigger), ("schemas", schema), ("dead-letters", letter)] {
         person.run(&format!("{kind} delete {id}")).await.assert_exit_code(0);
         assert_eq!(api.get(&format!("/api/v1/{kind}/{id}")).await.status, 404);
@@ -241,19 +236,6 @@ pub(crate) async fn bench_subcommand_forwards_its_arguments_to_the_bowline_bench
     }
 }
 
-pub(crate) async fn a_setting_selects_version_2_attestations(site: Arc<TestEnvironment>) {
-    let spec = |version| site.node_spec(version).env("BOWLINE_ATTESTATION_VERSION", version);
-    for version in ["2", "3"] {
-        let node = spec(version).start().await;
-        let author = TestEventAuthor::registered(&node.api()).await;
-        author.append_events(&node.api(), 4).await;
-        let export = node.api().get(&author.path("export", "")).await.text;
-        assert_eq!(export.matches(&format!(r#""attestation":{{"version":{version}"#)).count(), 4);
-        site.write("export.ndjson", export);
-        bowline(&site.path(""), &["verify", "export", "export.ndjson"]).await.assert_exit_code(0);
-    }
-    assert!(spec("4").expect_startup_failure().await.assert_exit_code(2).stderr.contains("must be 2 or 3"));
-}
 
 pub(crate) async fn verifiers_request_upgrade_for_newer_formats(site: Arc<TestEnvironment>) {
     let folder = Path::new(FIXTURES).join("612256ba/sqlite");

@@ -57,7 +57,7 @@ pub(crate) async fn console_deploys_invokes_and_suspends_agent(site: Arc<TestEnv
 
     invoke_from_page(&mut browser, &json!({ "how": "panic" }), "handler_failed").await;
     browser.until("document.querySelector('.log .error') !== null").await;
-    until(async || api.get("/api/v1/agent-letters").await.json()["data"][0]["agent"] == "crasher").await;
+    until(async || api.get("/api/v1/agent-dead-letters").await.json()["data"][0]["agent"] == "crasher").await;
     browser.open("#/cascades", "Failure cascades").await;
     browser.until_text("No downstream failures.").await;
     browser.open("#/undelivered", "Undelivered messages").await;

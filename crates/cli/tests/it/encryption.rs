@@ -193,7 +193,7 @@ pub(crate) async fn age_opens_every_file_of_a_caxton_backup(site: Arc<TestEnviro
     run_program(&site.path("caxton"), &site.path(""), &environment, &words, "").await.assert_exit_code(0);
     let folder = fs::read_dir(site.path("backups")).unwrap().next().unwrap().unwrap().path();
     let manifest: Value = serde_json::from_slice(&fs::read(folder.join("manifest.json")).unwrap()).unwrap();
-    assert_eq!(manifest["format_version"], 4, "earlier releases read up to 3");
+    assert_eq!(manifest["format_version"], 4);
     let files = manifest["files"].as_array().unwrap();
     assert_eq!(fs::read_dir(&folder).unwrap().count(), files.len() + 1);
     for role in ["database", "part", "key"] {

@@ -157,7 +157,7 @@ async fn explain_command_prints_event_timeline(
         let all: Vec<&str> = common.into_iter().chain(more.iter().copied()).collect();
         bowline(&site.path(""), &all).await
     };
-    let good = explain(&stored[4].event_id.to_string(), &["--figures"]).await;
+    let good = explain(&stored[4].event_id.to_string(), &["--details"]).await;
     let lines: Vec<&str> = good.assert_exit_code(0).stdout.lines().collect();
     let order = ["created", "sequenced", "verified", "committed", "proven", "anchored"];
     assert!(order.iter().enumerate().all(|(at, name)| lines[at + 2].contains(name)), "{good:?}");

@@ -91,7 +91,7 @@ pub(crate) async fn cli_accepts_original_admin_tool_flags(site: Arc<TestEnvironm
     let person = CliUser::new(&site, &node);
     let tenant = bowline_types::TenantId::random();
     let agent = AgentId::random();
-    let whose = format!("--tenant-id {tenant} --agent-id {agent}");
+    let whose = format!("--tenant {tenant} --agent {agent}");
     let public = || SecretKey::random().unwrap().public();
     person
         .run(&format!("keys register {whose} --key-id 1 --public-key {}", public()))
@@ -104,7 +104,7 @@ pub(crate) async fn cli_accepts_original_admin_tool_flags(site: Arc<TestEnvironm
     assert_eq!((&first["keyId"], &first["retired"][0]["status"]), (&json!(2), &json!("active")));
     let second = person.run_json(&rotate(5, " --revoke-old")).await;
     assert_eq!(second["retired"].as_array().unwrap().len(), 2, "{second}");
-    let listed = person.run_json(&format!("keys list --tenant-id {tenant}")).await;
+    let listed = person.run_json(&format!("keys list --tenant {tenant}")).await;
     let statuses: Vec<_> =
         listed["data"].as_array().unwrap().iter().map(|key| key["status"].clone()).collect();
     assert_eq!(statuses, ["revoked", "revoked", "active"]);

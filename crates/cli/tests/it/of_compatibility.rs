@@ -12,18 +12,14 @@ on_both! {
 
 tests! { Sqlite:
     compatibility {
-        long_stream_list_has_streams_and_data_fields,
+        a_long_stream_list_is_complete,
         inclusion_proof_without_event_is_valid,
         scripts_delete_without_a_prompt,
         bench_subcommand_forwards_its_arguments_to_the_bowline_bench_binary,
-        a_setting_selects_version_2_attestations,
         verifiers_request_upgrade_for_newer_formats,
         delivery_preserves_payload_field_named_signed_event,
         common_schema_regex_patterns_validate_long_unicode_strings,
         the_version_includes_the_commit,
-    }
-    released_interface {
-        no_released_setting_or_variable_is_missing,
     }
 }
 

@@ -462,7 +462,7 @@ pub(crate) async fn stream_list_spanning_several_chunks_is_complete(site: Arc<Te
 pub(crate) async fn unread_responses_stay_within_tenant_memory_share(site: Arc<TestEnvironment>) {
     // The slow-reader timeout is long, so only the memory limit can drop an unread response during the test.
     let config = format!(
-        "line:\n  limits:\n    bytes_under_way_max: {IN_FLIGHT_BYTES}\n    body_bytes_max: {}\n    slow_reader_secs_max: 600\n",
+        "line:\n  limits:\n    bytes_in_flight_max: {IN_FLIGHT_BYTES}\n    body_bytes_max: {}\n    slow_reader_secs_max: 600\n",
         4 << 20
     );
     let node = Arc::new(site.node_spec("data").config(&config).start().await);

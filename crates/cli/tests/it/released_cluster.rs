@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::agents_node::AgentTestOrganization;
 use crate::cluster_nodes::{TestCluster, assert_total};
-use crate::released_interface::items;
-use crate::released_node::{load_dump, output_of, read_json, releases};
+use crate::released_node::items;
+use crate::released_node::{current_path, load_dump, output_of, read_json, releases};
 use crate::site::{TestEnvironment, until};
 
 pub(crate) async fn a_released_cluster_resumes_its_work(site: Arc<TestEnvironment>) {
@@ -34,7 +34,7 @@ pub(crate) async fn a_released_cluster_resumes_its_work(site: Arc<TestEnvironmen
         for read in items(&read_json(&folder.join("responses.json.gz"))) {
             let has_evidence =
                 |text: String| items(&read["evidence"]).all(|part| text.contains(part.as_str().unwrap()));
-            until(async || has_evidence(team.api.get(read["request"]["path"].as_str().unwrap()).await.text))
+            until(async || has_evidence(team.api.get(&current_path(read["request"]["path"].as_str().unwrap())).await.text))
                 .await;
         }
         // This total comes from a message that a member queued while it was in a minority.
@@ -49,7 +49,7 @@ pub(crate) async fn the_backup_of_a_released_cluster_restores(site: Arc<TestEnvi
     for folder in recordings(&site) {
         reset(&site, &mut cluster).await;
         output_of(&mut extract(&site, &folder.join("backup.tar.gz")));
-        crate::feature_levels::run_offline(&site, "node-1", "backup restore --destination backup")
+        crate::storage_levels::run_offline(&site, "node-1", "backup restore --destination backup")
             .await
             .assert_exit_code(0);
         cluster.start(1, "--bootstrap").await;

@@ -52,6 +52,11 @@ pub(crate) fn read_json(path: &Path) -> Value {
     serde_json::from_str(&read_text(path)).unwrap()
 }
 
+/// The path that now serves what a release served at `path`.
+pub(crate) fn current_path(path: &str) -> String {
+    path.replace("/agent-letters", "/agent-dead-letters")
+}
+
 /// Runs a command, asserts that it succeeds, and returns its standard output.
 pub(crate) fn output_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
@@ -149,4 +154,12 @@ fn strip_unsupported_dump_lines(dump: &str) -> String {
             .any(|start| line.starts_with(start))
     };
     dump.split_inclusive('\n').filter(|line| !is_recent(line)).collect()
+}
+
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+pub(crate) fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
 }

@@ -183,7 +183,7 @@ pub(crate) async fn scripts_get_json_and_deletions_need_confirmation(site: Arc<T
         assert!(error_json["error"]["next"].is_string(), "{error_json}");
     }
     let id = uuid::Uuid::new_v4();
-    for line in ["deliveries purge", &format!("endpoints delete {id}")] {
+    for line in ["deliveries delete", &format!("endpoints delete {id}")] {
         let unsure = person.run(line).await;
         assert!(unsure.assert_exit_code(2).stderr.contains("--yes"), "{line}: {unsure:?}");
     }

@@ -436,7 +436,7 @@ pub(crate) async fn failed_deliveries_can_be_redelivered_and_purged(site: Arc<Te
     let drained = person.run(&["queue", "drain", "--timeout", "5"]).await;
     assert!(drained.assert_exit_code(0).stdout.contains("no deliveries are waiting"), "{drained:?}");
     receiver.set_status(200);
-    let again = person.run(&["deliveries", "redeliver", &dead[0]]).await;
+    let again = person.run(&["deliveries", "retry", &dead[0]]).await;
     assert!(again.assert_exit_code(0).stdout.contains("1 delivery requeued"), "{again:?}");
     assert!(again.stderr.contains("bowline queue drain"), "{again:?}");
     until(async || ids("succeeded").await == dead[..1]).await;
@@ -446,11 +446,11 @@ pub(crate) async fn failed_deliveries_can_be_redelivered_and_purged(site: Arc<Te
     let tries = log.lines().filter(|line| line.contains("127.0.0.1:")).count();
     assert_eq!(tries, 2, "{shown:?}");
     // Purging requires `--yes`, and deletes dead deliveries unless another state is given.
-    person.run(&["deliveries", "purge", "--trigger", &trigger]).await.assert_exit_code(2);
-    let purged = person.run(&["deliveries", "purge", "--yes", "--trigger", &trigger]).await;
+    person.run(&["deliveries", "delete", "--trigger", &trigger]).await.assert_exit_code(2);
+    let purged = person.run(&["deliveries", "delete", "--yes", "--trigger", &trigger]).await;
     assert!(purged.assert_exit_code(0).stdout.contains("1 delivery deleted"), "{purged:?}");
     assert_eq!((ids("dead").await.len(), ids("succeeded").await.len()), (0, 1));
-    let gone = person.run(&["deliveries", "redeliver", &dead[1]]).await;
+    let gone = person.run(&["deliveries", "retry", &dead[1]]).await;
     assert!(gone.assert_exit_code(1).stderr.contains("DELIVERY_NOT_FOUND"), "{gone:?}");
 
     // The queue does not drain while a delivery is waiting for an unavailable receiver.

@@ -195,14 +195,14 @@ pub(crate) async fn event_is_delivered_and_the_delivery_is_reported(site: Arc<Te
     let run = async |words: &[&str]| bowline_with_env(&folder, &environment, words, "").await;
     let dead = run(&["deliveries", "list", "--state", "dead", "--trigger", &trigger]).await;
     assert!(dead.assert_exit_code(0).stdout.contains("404"), "{dead:?}");
-    let again = run(&["deliveries", "redeliver", "--all", "--trigger", &trigger]).await;
+    let again = run(&["deliveries", "retry", "--all", "--trigger", &trigger]).await;
     assert!(again.assert_exit_code(0).stdout.contains("2 deliveries"), "{again:?}");
     run(&["queue", "drain", "--timeout", "20"]).await.assert_exit_code(0);
     assert_eq!(deliveries(&api, &trigger, "succeeded").await.len(), 2);
     let one = deliveries(&api, &trigger, "succeeded").await[0]["id"].as_str().unwrap().to_owned();
     let shown = run(&["deliveries", "show", &one]).await;
     assert!(shown.assert_exit_code(0).stdout.contains("404") && shown.stdout.contains("200"), "{shown:?}");
-    let purged = run(&["deliveries", "purge", "--yes", "--state", "succeeded", "--trigger", &trigger]).await;
+    let purged = run(&["deliveries", "delete", "--yes", "--state", "succeeded", "--trigger", &trigger]).await;
     assert!(purged.assert_exit_code(0).stdout.contains("2 deliveries"), "{purged:?}");
     assert!(deliveries(&api, &trigger, "succeeded").await.is_empty());
     for log_message in ["Delivery requeued", "Deliveries requeued", "Deliveries purged"] {

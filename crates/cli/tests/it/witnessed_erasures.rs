@@ -43,15 +43,15 @@ async fn erasures_are_proven_under_the_checkpoint(site: Arc<TestEnvironment>) {
     let stripped = operator.run("verify bundle stripped --policy policy").await;
     assert!(stripped.assert_exit_code(1).stderr.contains("erasure of event 1"), "{stripped:?}");
 
-    // Export format version 5 is written only if the erasure event is outside the exported range.
-    for (end, version) in [(2, 5), (3, 4)] {
+    // The file has an erasure proof only if the erasure event is outside the exported range.
+    for (end, has_proof) in [(2, true), (3, false)] {
         let file = format!("export-{end}");
         operator
             .run(&format!("export --witnessed --to {end} --out {file} {}", stream_flags(&author)))
             .await
             .assert_exit_code(0);
         let text = fs::read_to_string(site.path(&file)).unwrap();
-        assert!(text.starts_with(&format!("{{\"bowline_export\":{version},")), "{text}");
+        assert_eq!(text.contains("{\"erasure_proof\":"), has_proof, "{text}");
         assert_eq!(
             operator.run_json(&format!("verify export {file} --policy policy")).await["erasure_count"],
             1

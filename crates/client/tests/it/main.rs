@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod encryption;
-mod released;
 mod server;
 
 use std::time::Duration;

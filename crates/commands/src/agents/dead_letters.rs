@@ -1,4 +1,4 @@
-//! `bowline agent letters`: lists, resends and deletes dead letters, which are messages that no agent
+//! `bowline agent dead-letters`: lists, resends and deletes dead letters, which are messages that no agent
 //! handled.
 //!
 //! Resending creates a new message with the original content. Nothing is selected by default: the caller must
@@ -27,10 +27,8 @@ pub enum Command {
     /// List dead letters, newest first
     List(ListOptions),
     /// Resend dead letters
-    #[command(visible_alias = "replay")]
     Retry(DeadLetterSelectionArgs),
     /// Permanently delete dead letters
-    #[command(visible_alias = "purge")]
     Delete {
         #[command(flatten)]
         chosen: DeadLetterSelectionArgs,
@@ -88,10 +86,10 @@ impl DeadLetterSelectionArgs {
 pub async fn run(api: &AgentApiClient<'_>, command: Command) -> CommandResult {
     match command {
         Command::List(options) => list(api, options).await,
-        Command::Retry(chosen) => apply_to_selection(api, &chosen, "replay", "sent again").await,
+        Command::Retry(chosen) => apply_to_selection(api, &chosen, "retry", "sent again").await,
         Command::Delete { chosen, sure } => {
             sure.confirm(api.context, &chosen.description()).await?;
-            apply_to_selection(api, &chosen, "purge", "deleted").await
+            apply_to_selection(api, &chosen, "delete", "deleted").await
         }
     }
 }
@@ -106,7 +104,7 @@ pub(crate) async fn list_dead_letters(
 }
 
 async fn list(api: &AgentApiClient<'_>, options: ListOptions) -> CommandResult {
-    let call = get(&["agent-letters"])
+    let call = get(&["agent-dead-letters"])
         .query("agent", options.agent)
         .query("limit", Some(options.limit))
         .query("cursor", options.cursor);
@@ -143,7 +141,7 @@ async fn apply_to_selection(
     verb: &str,
     done: &str,
 ) -> CommandResult {
-    let Some(answer) = api.request_text(post(&["agent-letters", verb], &chosen.body())?).await? else {
+    let Some(answer) = api.request_text(post(&["agent-dead-letters", verb], &chosen.body())?).await? else {
         return Ok(CommandExitCode::Done);
     };
     if api.context.is_json() {

@@ -166,7 +166,7 @@ pub(super) async fn change_state(
 }
 
 pub async fn restart(api: &AgentApiClient<'_>, options: RestartOptions) -> CommandResult {
-    change_state(api, &options.one.agent, "restart", body_with_flag("discard_state", options.discard_state))
+    change_state(api, &options.one.agent, "restart", json!({ "discard_state": options.discard_state }))
         .await
 }
 
@@ -175,15 +175,11 @@ pub async fn rollback(api: &AgentApiClient<'_>, options: RollbackOptions) -> Com
         api,
         &options.one.agent,
         "rollback",
-        body_with_flag("allow_state_loss", options.allow_state_loss),
+        json!({ "allow_state_loss": options.allow_state_loss }),
     )
     .await
 }
 
-/// Builds a request body that includes the flag only if it is set, because older nodes reject unknown fields.
-fn body_with_flag(name: &str, is_set: bool) -> Value {
-    if is_set { json!({ name: true }) } else { json!({}) }
-}
 
 pub async fn disable(api: &AgentApiClient<'_>, options: DisableOptions) -> CommandResult {
     let mut body = json!({ "drain": options.drain });

@@ -22,7 +22,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
     /// The cursor from the previous page (a position in the commitment chain)
-    #[arg(long, alias = "after", value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION")]
     cursor: Option<u64>,
     /// Maximum number of commitments
     #[arg(long, value_name = "COUNT")]

@@ -208,9 +208,8 @@ pub(super) async fn allows_inline_contract_calls(
         return Ok(declared.definition[INLINE_CONTRACT_CALLS] != false);
     }
     match api.request_data::<ActionSettings>(Call::get(SETTINGS_PATH)).await {
-        // Earlier releases have no such setting. If the key cannot read the setting, the node still enforces
-        // it.
-        Err(error) if matches!(error.status(), Some(403 | 404 | 501)) => Ok(true),
+        // If the key cannot read the setting, the node still enforces it.
+        Err(error) if matches!(error.status(), Some(403 | 501)) => Ok(true),
         settings => Ok(settings?.inline_contract_calls),
     }
 }

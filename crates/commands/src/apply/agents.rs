@@ -126,11 +126,7 @@ async fn dry_run(api: &ApplyApiClient, body: &Value) -> Result<DeploymentCheck, 
     let call = Call::post(&["api", "v1", "agent-deployments", "check"], body)?;
     let mut check = DeploymentCheck::default();
     for _ in 0..DRY_RUNS_MAX {
-        check = match api.send(call.clone()).await {
-            // Earlier releases have no such route.
-            Err(error) if matches!(error.status(), Some(404 | 405)) => break,
-            checked => response::read(&checked?)?,
-        };
+        check = response::read(&api.send(call.clone()).await?)?;
         if check.started {
             break;
         }

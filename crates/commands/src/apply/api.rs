@@ -118,13 +118,9 @@ impl ApplyApiClient {
         Ok(response::read::<ApiResponseEnvelope<T>>(&self.send(call).await?)?.data)
     }
 
-    /// Validates a write at a check route, and returns the quotas that it needs. Returns an empty list for an
-    /// earlier release that lacks the route.
+    /// Validates a write at a check route, and returns the quotas that it needs.
     pub(super) async fn check(&self, path: &[&str], body: &Value) -> Result<Vec<QuotaDemand>, ApiError> {
-        match self.request_data::<WriteCheck>(Call::post(path, body)?).await {
-            Err(error) if matches!(error.status(), Some(404 | 405)) => Ok(Vec::new()),
-            checked => Ok(checked?.quotas),
-        }
+        Ok(self.request_data::<WriteCheck>(Call::post(path, body)?).await?.quotas)
     }
 
     /// Fails unless the key has the `admin` permission. It checks with a dry run of the current settings,

@@ -72,8 +72,8 @@ impl AppliedResourceInventory {
         }
         let mut others: Vec<AppliedFileRecord> =
             match api.request_data(Call::get(&["api", "v1", "applied-files"])).await {
-                // The node runs an earlier release, or the key cannot read the records.
-                Err(error) if !is_required && matches!(error.status(), Some(403 | 404 | 501)) => {
+                // The key cannot read the records, or the node lacks their subsystem.
+                Err(error) if !is_required && matches!(error.status(), Some(403 | 501)) => {
                     return Ok(Self { own_record: None, other_records: Vec::new() });
                 }
                 records => records?,

@@ -1,13 +1,9 @@
 //! Plans and registers payload schemas.
-//!
-//! The registry's own validation also runs here, because earlier releases have no check route.
 
 use bowline_client::{Call, answers};
 use bowline_gateway::responses::SchemaResponse;
-use bowline_schemas::NewSchema;
 use bowline_store::SchemaCompatibility;
 use bowline_terminal::exit::CommandError;
-use bowline_types::TenantId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -58,17 +54,6 @@ pub(super) async fn plan(
         })
     });
     let plan = ResourcePlan::new(current, body, &desired, Value::clone);
-    if plan.stored.is_none() || !plan.differences.is_empty() {
-        let new = NewSchema {
-            tenant_id: TenantId::NIL,
-            event_type,
-            schema_json: schema.to_string(),
-            compatibility: Some(compatibility),
-            description,
-            created_by: None,
-        };
-        new.validate(previous.as_ref()).map_err(|error| CommandError::usage(error.to_string()))?;
-    }
     plan.validated_by_node(api, &["api", "v1", "schemas", "check"]).await
 }
 

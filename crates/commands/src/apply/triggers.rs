@@ -53,16 +53,9 @@ pub(super) async fn plan_endpoint(
     })?;
     let stored = api.find::<EndpointView>(ApplyResourceKind::Endpoint, &resource.name).await?;
     input.enabled &= !stored.as_ref().is_some_and(|stored| stays_disabled(resource, stored.enabled));
-    let mut body = select_fields(&json!(input), ENDPOINT_MEMBERS);
+    let body = select_fields(&json!(input), ENDPOINT_MEMBERS);
     let has_secrets = mask_secrets(&mut input.config);
     let desired = select_fields(&json!(input), ENDPOINT_MEMBERS);
-    // Earlier releases reject this field, so it is sent only to set or clear it.
-    if input.signed_by.is_none()
-        && stored.as_ref().is_none_or(|stored| stored.signed_by.is_none())
-        && let Some(members) = body.as_object_mut()
-    {
-        members.remove("signed_by");
-    }
     let stored = stored.map(|stored| stored.document);
     let plan = ResourcePlan {
         has_secrets,

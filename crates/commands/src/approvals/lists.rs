@@ -1,4 +1,4 @@
-//! `bowline approvals instances` and `inbox`: show, list, search and export requests.
+//! `bowline approvals list`, `show` and `inbox`: show, list, search and export requests.
 //!
 //! The node may return an empty page before a search is complete. Such pages are skipped, so an empty result
 //! is final.
@@ -16,7 +16,7 @@ use clap::Args;
 use serde::de::IgnoredAny;
 
 use super::review::{RequestViewKind, ReviewRecordStore};
-use super::{ApprovalPageArgs, ApprovalsConnectionArgs, parse_data, print_response, show, templates};
+use super::{ApprovalPageArgs, ApprovalsConnectionArgs, parse_data, print_response, show, workflows};
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -79,7 +79,7 @@ pub(super) async fn run(
         );
     }
     let workflow = match &options.workflow {
-        Some(workflow) => Some(templates::find(context, listener, workflow).await?),
+        Some(workflow) => Some(workflows::find(context, listener, workflow).await?),
         None => None,
     };
     let filtered = |path: &[&str]| {

@@ -20,7 +20,7 @@ pub(super) struct CancelOptions {
     #[command(flatten)]
     target: ApprovalTargetArgs,
     /// The reason; required when an administrator overrides the workflow
-    #[arg(long, alias = "comment", value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
 

@@ -6,7 +6,7 @@
 mod commands;
 mod import;
 mod passkeys;
-mod sign_in;
+pub(super) mod sign_in;
 
 use bowline_approvals::responses::{BasicPersonProfile, PersonProfileResponse};
 use bowline_approvals::{Action, normalized};
@@ -18,7 +18,7 @@ use bowline_types::AgentId;
 use serde_json::json;
 use uuid::Uuid;
 
-pub(super) use self::commands::{Command, PeopleShortcutCommand, run};
+pub(super) use self::commands::{Command, NewPersonArgs, run};
 use super::{ApprovalsConnectionArgs, decide};
 
 /// The page size for listing people.

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::documents::DocumentUpload;
 use super::fields::RequestDataArgs;
 use super::review::{RequestViewKind, ReviewRecordStore};
-use super::{ApprovalsConnectionArgs, decide, parse_data, templates};
+use super::{ApprovalsConnectionArgs, decide, parse_data, workflows};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -56,7 +56,7 @@ pub(super) async fn run(
     context.reject_curl()?;
     let Options { workflow, title, content, idempotency_key, document, draft } = options;
     let uploads = document.iter().map(|path| DocumentUpload::read(path)).collect::<Result<Vec<_>, _>>()?;
-    let workflow = templates::find(context, listener, &workflow).await?;
+    let workflow = workflows::find(context, listener, &workflow).await?;
     let fields = match content.has_fields() {
         true => {
             listener

@@ -42,7 +42,7 @@ pub(super) fn print_template_notes(inferred: &[InferredOutcome], warnings: &[Pro
         ));
         if warning.path == "name" {
             output::print_message(
-                "to publish the next version of a workflow, use `--publish FILE --update [WORKFLOW]`",
+                "to publish the next version of a workflow, use `bowline workflows update FILE`",
             );
         }
     }

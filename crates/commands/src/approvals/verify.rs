@@ -7,11 +7,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use bowline_approvals::card::ApprovalSummaryCard;
-use bowline_approvals::proof::page_with_pins;
+use bowline_approvals::proof::page;
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandResult};
 use bowline_terminal::output;
-use bowline_verify::approval::{Anchored, Pins, Proven, hash_of_document, verify_with_pins};
+use bowline_verify::approval::{Anchored, Pins, Proven, hash_of_document, verify};
 use bowline_verify::{ErrorCode, Report};
 use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
@@ -64,7 +64,7 @@ pub(crate) fn run(context: &CommandContext, options: Options) -> CommandResult {
     policy.roots = options.root;
     let trusted = Pins::from(&policy);
     let remedy = (ErrorCode::Unreadable, "get one with `bowline approvals proof ID --out FILE`");
-    let proven = verify_with_pins(&text, &trusted)
+    let proven = verify(&text, &trusted)
         .map_err(|proof_error| verification_failure(proof_error.into(), &options.file, &[remedy]))?;
     let report = proven.report(&policy)?;
     let instance = &proven.instance;
@@ -80,7 +80,7 @@ pub(crate) fn run(context: &CommandContext, options: Options) -> CommandResult {
         }
     }
     if let Some(path) = &options.html {
-        fs::write(path, page_with_pins(&proven, &hash_of_document(text.as_bytes()), &trusted))
+        fs::write(path, page(&proven, &hash_of_document(text.as_bytes()), &trusted))
             .map_err(|error| CommandError::usage(format!("cannot write {}: {error}", path.display())))?;
     }
     report::print(context, &report, "--sequencer-key", || print(&proven, &trusted, &report))

@@ -1,4 +1,4 @@
-//! `bowline chain letters` and `bowline chain retry`: list and resend contract writes that Accumulate
+//! `bowline chain dead-letters` and `bowline chain retry`: list and resend contract writes that Accumulate
 //! rejected permanently.
 //!
 //! The node retries transient failures itself. These commands handle only the dead letters, which need an
@@ -53,7 +53,7 @@ pub(super) async fn list_rejected_writes(
     context: &CommandContext,
     options: BridgeDeadLetterOptions,
 ) -> CommandResult {
-    let call = Call::get(&["api", "v1", "chain", "bridge", "letters"]);
+    let call = Call::get(&["api", "v1", "chain", "bridge", "dead-letters"]);
     let call = call.query("limit", Some(options.limit)).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(CommandExitCode::Done) };
     if context.is_json() {

@@ -112,7 +112,7 @@ impl ChainEventReader {
                 self.print(log.height, &log.tx_hash, &log.event)?;
             }
             let Some(next) = page.next else { return Ok(CommandExitCode::Done) };
-            request["after"] = next.into();
+            request["cursor"] = next.into();
         }
     }
 

@@ -33,7 +33,6 @@ const FILE_BYTES_MAX: u64 = 1 << 10;
 #[command(defer = true)]
 pub enum Command {
     /// Create a local account
-    #[command(visible_alias = "generate")]
     Create {
         /// The account's local name
         #[arg(default_value = DEFAULT_NAME, value_parser = parse_agent_name)]

@@ -45,10 +45,10 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// Only this agent's keys
-    #[arg(long, alias = "agent-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     agent: Option<AgentId>,
     /// Only keys that are `active`, `expired` or `revoked`
     #[arg(long, value_name = "STATUS", value_parser = ["active", "expired", "revoked"])]
@@ -61,14 +61,14 @@ pub(crate) struct ListOptions {
 #[derive(Debug, Args)]
 pub(crate) struct RegisterOptions {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// Register this local agent's key, with a proof of possession
     #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
     #[arg(conflicts_with_all = ["agent", "key_id", "public_key", "proof"])]
     name: Option<String>,
     /// The agent that owns the key
-    #[arg(long, alias = "agent-id", value_name = "UUID", required_unless_present = "name")]
+    #[arg(long, value_name = "UUID", required_unless_present = "name")]
     agent: Option<AgentId>,
     /// The key id, unique per agent [default: 1]
     #[arg(long, value_name = "N")]
@@ -87,7 +87,7 @@ pub(crate) struct RegisterOptions {
 #[derive(Debug, Args)]
 pub(crate) struct GenerateOptions {
     /// The agent's name on this machine
-    #[arg(long, alias = "name", value_name = "NAME", value_parser = parse_agent_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
     agent: String,
 }
 

@@ -29,13 +29,13 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct CreateOptions {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// The agent that the key is bound to: its id, or its name on this machine
-    #[arg(long, alias = "agent-id", value_name = "AGENT", value_parser = AgentRef::parse)]
+    #[arg(long, value_name = "AGENT", value_parser = AgentRef::parse)]
     agent: AgentRef,
     /// A store that the key can access; may be repeated [default: all of the tenant's stores]
-    #[arg(long = "store", alias = "store-id", value_name = "UUID")]
+    #[arg(long = "store", value_name = "UUID")]
     stores: Vec<StoreId>,
     /// Make the key read-only
     #[arg(long, conflicts_with = "admin")]
@@ -57,10 +57,10 @@ pub(crate) struct CreateOptions {
 #[derive(Debug, Args)]
 pub(crate) struct ListOptions {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// Only this agent's keys
-    #[arg(long, alias = "agent-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     agent: Option<AgentId>,
     /// The cursor from the previous page
     #[arg(long, value_name = "CURSOR")]
@@ -74,7 +74,7 @@ pub(crate) struct KeyOptions {
     #[arg(value_name = "PREFIX")]
     prefix: String,
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
 }
 
@@ -83,10 +83,10 @@ pub(crate) struct RevokeOptions {
     #[command(flatten)]
     key: KeyOptions,
     /// Keep the API keys that this one created; the default if your own key is one of them (a rotation)
-    #[arg(long = "keep-created", visible_alias = "keep-made")]
+    #[arg(long = "keep-created")]
     keep_made: bool,
     /// Also revoke the API keys that this one created, even your own; the default in all other cases
-    #[arg(long = "revoke-created", visible_alias = "revoke-made", conflicts_with = "keep_made")]
+    #[arg(long = "revoke-created", conflicts_with = "keep_made")]
     revoke_made: bool,
 }
 
@@ -109,18 +109,15 @@ async fn resolve_tenant(context: &CommandContext, named: Option<TenantId>) -> Re
 }
 
 async fn create(context: &CommandContext, options: CreateOptions) -> CommandResult {
-    let mut body = json!({
+    let body = json!({
         "tenantId": resolve_tenant(context, options.tenant).await?,
         "storeIds": options.stores,
         "readOnly": options.read_only,
         "admin": options.admin,
         "expiresAt": options.expires_at,
         "rateLimit": options.rate_limit,
+    "callOnly": options.call_only,
     });
-    // Send this field only when it is set, because earlier releases reject unknown fields.
-    if options.call_only {
-        body["callOnly"] = true.into();
-    }
     let agent = options.agent.id(context.data_folder())?.to_string();
     let call = Call::post(&["api", "v1", "agents", &agent, "api-keys"], &body)?;
     let Some(text) = context.call(&call).await? else { return Ok(CommandExitCode::Done) };

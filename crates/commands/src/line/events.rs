@@ -30,7 +30,7 @@ const TYPE_CHARS_MAX: usize = 20;
 #[command(defer = true)]
 pub(crate) enum Command {
     /// Show one event with its receipt
-    #[command(name = "show", alias = "get")]
+    #[command(name = "show")]
     Get(GetOptions),
     /// Show events of a stream, oldest first
     List(ListOptions),

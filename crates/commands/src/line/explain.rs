@@ -26,7 +26,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
     /// Show all details of every chapter
-    #[arg(long = "details", visible_alias = "figures")]
+    #[arg(long = "details")]
     figures: bool,
 }
 

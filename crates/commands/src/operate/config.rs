@@ -20,7 +20,6 @@ pub(crate) enum Command {
     /// Validate the settings and print one line per problem
     Check(SettingsArgs),
     /// Print the effective settings as JSON, with defaults included and secrets masked
-    #[command(alias = "show")]
     Dump(SettingsArgs),
     /// List the supported environment variables and their settings
     Env,

@@ -16,14 +16,13 @@ use serde_json::json;
 #[command(defer = true)]
 pub(crate) enum Command {
     /// List the restores, rewinds and promotions; exit with 1 during a halt
-    #[command(alias = "show")]
     Status,
     /// Accept a loss of data: end a halt or the doctor's warning, and continue a checkpoint log that has no witnesses
     Accept(YesArgs),
     /// Print an organization's signed restore records, for `bowline verify files`
     Records {
         /// The organization [default: the saved tenant]
-        #[arg(long, alias = "organization", env = "BOWLINE_ORGANIZATION", value_name = "ID")]
+        #[arg(long, env = "BOWLINE_ORGANIZATION", value_name = "ID")]
         tenant: Option<TenantId>,
         /// Only the records that describe this store
         #[arg(long, value_name = "ID")]

@@ -214,7 +214,7 @@ async fn serve(
     }
     let data = config.data.clone();
     let scheme = config.api.tls.scheme();
-    let bulky_share = config.line.bulky_share_percent;
+    let large_request_share = config.line.large_request_share_percent;
     let build = async {
         #[cfg(feature = "agents")]
         super::member::wait_on_standby(&config).await?;
@@ -231,7 +231,7 @@ async fn serve(
             return Ok(CommandExitCode::Done);
         }
     };
-    let started = node.line().store.background().start(crate::scheduler::lower_thread_priority, bulky_share);
+    let started = node.line().store.background().start(crate::scheduler::lower_thread_priority, large_request_share);
     started.map_err(|error| CommandError::usage(format!("cannot start the runtime: {error}")))?;
     bowline_runtime::spawn(release_startup_memory());
     let engine = node.line().store.engine().name();

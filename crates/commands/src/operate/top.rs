@@ -1,6 +1,6 @@
 //! `bowline top`: a live view of a node's activity, redrawn in place.
 //!
-//! It only reads `/status`, `/health/figures` and `/health/detailed`. Rates and latencies are computed
+//! It only reads `/status`, `/health/counters` and `/health/detailed`. Rates and latencies are computed
 //! between two consecutive samples. Without a terminal, or with `--once`, it prints one frame.
 
 mod frame;
@@ -84,7 +84,7 @@ struct TopAnchorMetrics {
 impl NodeMetricsSample {
     async fn fetch(client: &Client) -> Result<Self, CommandError> {
         let at = Instant::now();
-        let calls = ["status", "health/figures", "health/detailed"]
+        let calls = ["status", "health/counters", "health/detailed"]
             .map(|path| Call::get(&path.split('/').collect::<Vec<_>>()));
         let (status, metrics, node) = tokio::join!(
             client.json::<VerbatimJson<TopStatusResponse>>(&calls[0]),

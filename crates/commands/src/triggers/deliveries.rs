@@ -30,12 +30,12 @@ pub(crate) enum Command {
     /// Show one delivery with every attempt
     Show(ShowOptions),
     /// Retry dead deliveries with the same id; a succeeded one that you name is sent again too
-    #[command(name = "retry", alias = "redeliver")]
+    #[command(name = "retry")]
     Redeliver(DeliveryBulkOptions),
     /// Cancel a waiting delivery, so that the next one with its ordering key can start
     Skip(ShowOptions),
     /// Delete finished deliveries and their logs
-    #[command(name = "delete", alias = "purge")]
+    #[command(name = "delete")]
     Purge(PurgeOptions),
     /// List or close open endpoint circuit breakers
     Breakers(breakers::Options),

@@ -79,7 +79,7 @@ pub(crate) struct ListOptions {
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
     /// The cursor that the previous page printed, or a number of items to skip
-    #[arg(long, alias = "offset", value_name = "CURSOR")]
+    #[arg(long, value_name = "CURSOR")]
     cursor: Option<u64>,
 }
 

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[command(defer = true)]
 pub(crate) enum Command {
     /// Show the depth of the queue, and open breakers
-    #[command(name = "status", alias = "stats")]
+    #[command(name = "status")]
     Stats,
     /// Wait until no delivery is pending or running; exit 1 after the time limit
     Drain(DrainOptions),

@@ -44,7 +44,7 @@ impl RedisJobEntry {
             id: job.job_id,
             trigger_id: job.owner.id,
             event_id: job.event_id.uuid(),
-            action_type: truncate_chars(&job.action_type, TYPE_CHARS_MAX),
+            action_type: format!("{:.TYPE_CHARS_MAX$}", job.action_type),
             priority: job.priority,
             tag: record.tag,
             tenant_id: job.tenant_id.uuid(),
@@ -53,9 +53,6 @@ impl RedisJobEntry {
     }
 }
 
-fn truncate_chars(text: &str, chars_max: usize) -> String {
-    text.chars().take(chars_max).collect()
-}
 
 /// Returns a due job's score, which orders jobs by tag and then by descending priority. Redis orders equal
 /// scores by ID, as the store does. Scores are doubles, which are exact for tags below 2^48.
@@ -70,7 +67,7 @@ pub(super) fn serialize_dead_letter(dead_letter: &DeadLetterEntry) -> String {
     let error = dead_letter.job.last_error.as_deref().unwrap_or_default();
     json!({
         "job": RedisJobEntry::from_record(&dead_letter.job),
-        "error": truncate_chars(error, ERROR_CHARS_MAX),
+        "error": format!("{error:.ERROR_CHARS_MAX$}"),
         "attempts": dead_letter.job.attempts,
         "failed_at": dead_letter.failed_at,
     })

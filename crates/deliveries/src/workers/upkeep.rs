@@ -137,7 +137,7 @@ async fn reclaim(context: &DeliveryContext, tally: &GiveUpTally) -> Result<(), S
 /// breakers and old jobs.
 async fn clean_up(context: &DeliveryContext, tally: &GiveUpTally) -> Result<(), StoreError> {
     let now = context.clock.now();
-    let before = hours_before(now, context.config.barred_hours_max);
+    let before = hours_before(now, context.config.breaker_wait_hours_max);
     for _ in 0..CALLS_MAX {
         let jobs = context.jobs.dead_letter_blocked(before, now).await?;
         tally.add(&jobs);

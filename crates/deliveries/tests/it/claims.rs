@@ -237,7 +237,7 @@ async fn job_blocked_too_long_is_dead_lettered(engine: TestEngine) {
     };
     let hook = json!({ "url": receiver.url("/"), "max_attempts": 20 });
     let trigger = rig.create_owner_with(rig.tenant_id, "rest", hook, breaker).await;
-    let settings = Config { barred_hours_max: 1, ..config() };
+    let settings = Config { breaker_wait_hours_max: 1, ..config() };
     let running = RunningWorkers::start(&rig.deliveries(settings, "one"));
     rig.enqueue_jobs(&trigger, 1).await;
     wait_until("it was tried", || async { receiver.count() == 1 }).await;

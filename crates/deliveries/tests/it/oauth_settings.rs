@@ -136,7 +136,6 @@ async fn trigger_client_secret_is_bound_to_token_url() {
         sealed: sealed.sealed,
     };
     assert_eq!(actions.masked(&stored), rest_config(MASK));
-    assert_eq!(stored.features(), [Feature::RECEIVER_SETTINGS]);
     let problems = |config: Value| actions.check(SCOPE, "rest", &config, Some(&stored)).len();
     assert_eq!(problems(with_setting(rest_config(MASK), "oauth.scopes", json!(["read"]))), 0);
     assert_eq!(problems(with_setting(rest_config(MASK), "oauth.token_url", "https://id.example/other")), 1);
@@ -199,7 +198,6 @@ async fn declared_credentials_must_be_references() {
 async fn program_credential_is_rotatable_and_bound_to_program() {
     let mut action = NamedActionFixture::new("mcp").await;
     action.put(&program_config(REFERENCE), Some("hunter2")).unwrap();
-    assert_eq!(action.stored.as_ref().unwrap().features(), [Feature::MCP_SERVERS]);
     assert_eq!(action.put(&program_config(REFERENCE), Some("hunter3")), Ok(ActionConfigChange::Credentials));
     for (path, value) in [("env.API_HOST", json!("evil.example")), ("args", json!(["--debug"]))] {
         assert_eq!(

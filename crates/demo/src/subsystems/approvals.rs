@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use bowline_approvals::proof::{Proven, Trusted, hash_of_document, page, verify};
+use bowline_approvals::proof::{Proven, Pins, hash_of_document, page, verify};
 use bowline_approvals::responses::{Approval, FullPersonProfile, SignInSessionResponse, WorkflowResponse};
 use bowline_client::answers::SequencerKeys;
 use bowline_client::{ApiKey, Call, Client};
@@ -160,7 +160,7 @@ async fn run_demo(
     let key_hex = sequencer.keys.first().map(|key| key.public_key.clone()).unwrap_or_default();
     let key = AgentPublicKey::parse_hex(&key_hex)
         .map_err(|error| CommandError::negative_result(error.to_string()))?;
-    let trusted = Trusted { sequencer_key: Some(key), roots: Vec::new() };
+    let trusted = Pins { sequencer_keys: vec![key], roots: Vec::new() };
     let proven = verify(data.get(), &trusted).map_err(|proof_error| {
         CommandError::negative_result(format!("the proof is invalid, which is a bug: {proof_error}"))
     })?;

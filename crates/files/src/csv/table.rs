@@ -7,7 +7,6 @@ use std::io::Read as _;
 
 use csv::{ReaderBuilder, StringRecord};
 
-use crate::text::decode_windows_1252;
 
 const COLUMNS_MAX: usize = 500;
 /// The headings of an export must appear within this many lines.
@@ -35,7 +34,7 @@ impl CsvTable {
         Self::parse_text(&normalize_line_endings(&text), rows_max)
     }
 
-    /// Like [`Self::parse`], but for a report exported by another program, which may be Windows-1252 and may
+    /// Like [`Self::parse`], but for a report exported by another program, which may
     /// have a title above its headings. The headings are the first line with a cell that `is_key_heading`
     /// accepts.
     ///
@@ -46,7 +45,7 @@ impl CsvTable {
         rows_max: usize,
         is_key_heading: impl Fn(&str) -> bool,
     ) -> Result<Self, String> {
-        let text = decode(bytes).or_else(|problem| decode_windows_1252(bytes).ok_or(problem))?;
+        let text = decode(bytes)?;
         let text = normalize_line_endings(&text);
         Self::parse_text(&blank_title_lines(&text, is_key_heading), rows_max)
     }
@@ -129,7 +128,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("it is a workbook; save it as CSV UTF-8".to_owned());
     }
-    crate::decode(bytes).map_err(|error| error.to_string())
+    crate::decode(bytes).map_err(|error| format!("{error}, which Excel calls \"CSV UTF-8\""))
 }
 
 fn normalize_line_endings(text: &str) -> String {
@@ -180,13 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn csv_with_a_title_row_and_windows_1252_encoding_is_parsed() {
+    fn an_export_may_have_a_title_row_but_no_code_page() {
         let parse = |bytes: &[u8]| CsvTable::parse_export(bytes, 9, |heading| heading == "mail");
-        let table = parse(b"Staff, all sites\r\n\r\nname;mail\r\nM\xfcller \x80;m\r\n").unwrap();
+        let table = parse("Staff, all sites\r\n\r\nname;mail\r\nMüller €;m\r\n".as_bytes()).unwrap();
         assert_eq!(table.headings, ["name", "mail"]);
         assert_eq!(table.rows, [(4, StringRecord::from(vec!["Müller €", "m"]))]);
-        // Damaged UTF-8, Windows-1251, and a byte that Windows-1252 does not define.
-        for bytes in [&b"mail\n\xc3\xbc \xfc"[..], b"mail\n\xc8\xe2\xe0\xed", b"mail\nM\x81ller"] {
+        // Damaged UTF-8, Windows-1251, and "Yılmaz" in Windows-1254, which Windows-1252 would read as "Yýlmaz".
+        for bytes in [&b"mail\n\xc3\xbc \xfc"[..], b"mail\n\xc8\xe2\xe0\xed", b"mail\nY\xfdlmaz"] {
             assert!(parse(bytes).unwrap_err().contains("line 2 is not UTF-8"), "{bytes:?}");
         }
     }

@@ -92,12 +92,6 @@ pub(super) struct AgentKey {
 pub(super) struct AgentKeyList {
     /// The keys.
     data: Vec<AgentKey>,
-    /// Deprecated: use `data`, which has the same items.
-    #[schema(deprecated)]
-    keys: Vec<AgentKey>,
-    /// Deprecated: use the length of `data`.
-    #[schema(deprecated)]
-    count: usize,
     /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
 }
@@ -170,7 +164,7 @@ pub(super) async fn list_keys(
     keys.truncate(limit);
     let next = if has_more { keys.last().map(page_cursor) } else { None };
     let data: Vec<_> = keys.iter().map(|key| to_response(&api, key)).collect();
-    Ok(Json(AgentKeyList { keys: data.clone(), count: data.len(), data, next }))
+    Ok(Json(AgentKeyList { data, next }))
 }
 
 /// The pagination cursor for a key's position in its tenant's list.

@@ -102,14 +102,17 @@ pub(super) struct ApiKey {
 pub(super) struct ApiKeyList {
     /// The keys. Keys for stores that the credential cannot access are omitted, so a page may be shorter than the limit.
     data: Vec<ApiKey>,
-    /// Deprecated: use `data`, which has the same items.
-    #[schema(deprecated)]
-    api_keys: Vec<ApiKey>,
-    /// Deprecated: use the length of `data`.
-    #[schema(deprecated)]
-    count: usize,
     /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
+}
+
+/// A page of an agent's API keys, with the members that StateSet's clients read.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AgentApiKeyList {
+    #[serde(flatten)]
+    page: ApiKeyList,
+    /// The same items as `data`.
+    keys: Vec<ApiKey>,
 }
 
 /// An API key after its revocation.
@@ -141,15 +144,16 @@ pub(super) async fn list_all(
 /// List an agent's API keys, oldest first, including revoked and expired ones.
 #[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys", operation_id = "list_agent_api_keys", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the keys are bound to"), ApiKeyPageQuery),
-    responses((status = 200, description = "The keys", body = ApiKeyList)))]
+    responses((status = 200, description = "The keys", body = AgentApiKeyList)))]
 pub(super) async fn list_of_agent(
     State(api): State<GatewayState>,
     principal: Principal,
     budget: ResponseBudget,
     PathParams(agent_id): PathParams<AgentId>,
     QueryStringParams(query): QueryStringParams<ApiKeyPageQuery>,
-) -> Result<Json<ApiKeyList>, ApiError> {
-    list(&api, &principal, &budget, query, Some(agent_id)).await
+) -> Result<Json<AgentApiKeyList>, ApiError> {
+    let Json(page) = list(&api, &principal, &budget, query, Some(agent_id)).await?;
+    Ok(Json(AgentApiKeyList { keys: page.data.clone(), page }))
 }
 
 /// Retrieve an API key by the first 16 or more hex digits of its hash.
@@ -232,7 +236,7 @@ async fn list(
     let next = if has_more { keys.last().map(page_cursor) } else { None };
     let data: Vec<_> =
         keys.iter().filter(|key| is_within_scope(principal, key)).map(|key| to_response(api, key)).collect();
-    Ok(Json(ApiKeyList { api_keys: data.clone(), count: data.len(), data, next }))
+    Ok(Json(ApiKeyList { data, next }))
 }
 
 /// The pagination cursor for a key's position in its tenant's list.

@@ -1,4 +1,4 @@
-//! `GET /health/figures`: this process's counters, in the form that the `bowline doctor` checks need.
+//! `GET /health/counters`: this process's counters, in the form that the `bowline doctor` checks need.
 //!
 //! The values are the same as on `/metrics`, but as typed JSON instead of text. Both routes require the same
 //! permissions.
@@ -16,7 +16,7 @@ use crate::response_schemas;
 use crate::state::GatewayState;
 
 /// Retrieve counts and latencies since the process started. Subtract two responses to measure an interval.
-#[utoipa::path(get, path = "/health/figures", operation_id = "figures", tag = "operate", responses(
+#[utoipa::path(get, path = "/health/counters", operation_id = "figures", tag = "operate", responses(
     (status = 200, description = "The metrics", body = response_schemas::ProcessCounters),
     (status = 401, description = "Remote requests require an administrator credential for all tenants")))]
 pub(super) async fn process_counters(

@@ -50,8 +50,7 @@ pub(super) struct DeadLetterListQuery {
     follower: Option<String>,
     /// Page size. Defaults to 100.
     limit: Option<usize>,
-    /// The `next` value from the previous page. Alias: `page`.
-    #[serde(alias = "page")]
+    /// The `next` value from the previous page.
     cursor: Option<String>,
 }
 
@@ -73,8 +72,7 @@ pub(super) struct RetryRequest {
     follower: Option<String>,
     /// Maximum dead letters per request, up to 100.
     limit: Option<usize>,
-    /// The `next` value from the previous response. Alias: `page`.
-    #[serde(alias = "page")]
+    /// The `next` value from the previous response.
     cursor: Option<String>,
 }
 
@@ -134,14 +132,6 @@ pub struct DeadLetterResponse {
 pub struct DeadLetterPage {
     /// The dead letters.
     pub data: Vec<DeadLetterResponse>,
-    /// Deprecated: use `data`, which has the same items.
-    #[serde(default)]
-    #[schema(deprecated, required = true)]
-    dead_letters: Vec<DeadLetterResponse>,
-    /// Deprecated: use the length of `data`.
-    #[serde(default)]
-    #[schema(deprecated, required = true)]
-    count: usize,
     /// The `cursor` for the next page; null on the last page.
     pub next: Option<String>,
     /// The total number of matches.
@@ -216,8 +206,7 @@ pub(super) async fn list(
     let letters = api.line.dead_letters.list(filter.clone(), order, limit).await?;
     let total = api.line.dead_letters.count(filter).await?;
     let next = if letters.len() == limit { letters.last().map(page_cursor) } else { None };
-    let items = || letters.iter().map(to_response).collect();
-    Ok(Json(DeadLetterPage { data: items(), dead_letters: items(), count: letters.len(), next, total }))
+    Ok(Json(DeadLetterPage { data: letters.iter().map(to_response).collect(), next, total }))
 }
 
 /// Retrieve a dead letter, including its event as sent.

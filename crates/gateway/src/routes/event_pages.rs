@@ -115,10 +115,7 @@ impl ResponseChunkSource for EventPageBody {
     }
 }
 
-/// All streams that a request selects, as `data` and again as the deprecated `streams`.
-///
-/// A list that is longer than one chunk is read twice instead of being kept in memory, so its second copy may
-/// be newer.
+/// All streams that a request selects.
 pub(super) struct StreamListBody {
     api: GatewayState,
     principal: Principal,
@@ -128,13 +125,12 @@ pub(super) struct StreamListBody {
     after: Option<StreamId>,
     count: usize,
     has_begun: bool,
-    is_second_copy: bool,
 }
 
 impl StreamListBody {
     pub(super) fn new(api: GatewayState, principal: Principal) -> Self {
         let tenants = Self::tenants_of(&principal);
-        Self { api, principal, tenants, after: None, count: 0, has_begun: false, is_second_copy: false }
+        Self { api, principal, tenants, after: None, count: 0, has_begun: false }
     }
 
     fn tenants_of(principal: &Principal) -> Vec<Option<TenantId>> {
@@ -149,7 +145,7 @@ impl StreamListBody {
         tenants
     }
 
-    /// The next items of the current copy, which is complete once `tenants` is empty.
+    /// The next items of the list, which is complete once `tenants` is empty.
     async fn items(&mut self) -> Result<String, ApiError> {
         let mut text = String::new();
         // Keep going after a small tenant, so that several share one chunk.
@@ -180,19 +176,8 @@ impl ResponseChunkSource for StreamListBody {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         let begin = if is_first { "{\"data\":[" } else { "" };
         let items = self.items().await?;
-        let count = self.count;
-        let (text, is_last) = if !self.tenants.is_empty() {
-            (format!("{begin}{items}"), false)
-        } else if self.is_second_copy {
-            (format!("{items}]}}"), true)
-        } else if is_first {
-            (format!("{begin}{items}],\"count\":{count},\"streams\":[{items}]}}"), true)
-        } else {
-            self.tenants = Self::tenants_of(&self.principal);
-            self.count = 0;
-            self.is_second_copy = true;
-            (format!("{items}],\"count\":{count},\"streams\":["), false)
-        };
-        Ok(ResponseChunk { bytes: text.into(), is_last })
+        let is_last = self.tenants.is_empty();
+        let end = if is_last { format!("],\"count\":{}}}", self.count) } else { String::new() };
+        Ok(ResponseChunk { bytes: format!("{begin}{items}{end}").into(), is_last })
     }
 }

@@ -139,7 +139,7 @@ fn health_routes() -> Routes<GatewayState> {
         .with(routes!(health::ready))
         .with(routes!(health::status))
         .with(routes!(health::metrics))
-        .with(routes!(counters::process_counters).with_alias("/health/counters"))
+        .with(routes!(counters::process_counters))
 }
 
 /// The paths of the health and metrics routes, which are served even at the connection limit.
@@ -190,7 +190,7 @@ const fn unknown_path_message(serves: ApiSurface) -> &'static str {
     match serves {
         ApiSurface::Everything => "no such path; see `/docs` for the available endpoints",
         ApiSurface::VitalSigns => {
-            "this process does not have the role `gateway`: it serves only /health, /health/figures, /ready, /status and /metrics"
+            "this process does not have the role `gateway`: it serves only /health, /health/counters, /ready, /status and /metrics"
         }
     }
 }

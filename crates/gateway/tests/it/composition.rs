@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::gateway::{ADMIN_KEY, TestGateway};
 
-/// Paths that need no credential. `/metrics` and `/health/figures` are open only to local clients.
+/// Paths that need no credential. `/metrics` and `/health/counters` are open only to local clients.
 const PUBLIC: [&str; 8] = [
     "/health",
     "/api/v1/health",
@@ -26,12 +26,12 @@ const PUBLIC: [&str; 8] = [
     "/sso",
     "/status",
     "/metrics",
-    "/health/figures",
+    "/health/counters",
     "/api/v1/sequencer/keys",
 ];
 
 /// Paths that respond here only because the client is local.
-const LOCAL_ONLY_PATHS: [&str; 2] = ["/metrics", "/health/figures"];
+const LOCAL_ONLY_PATHS: [&str; 2] = ["/metrics", "/health/counters"];
 
 /// A fake source of statistics, which either responds or hangs.
 #[derive(Debug)]
@@ -125,11 +125,11 @@ async fn health_pages_do_not_wait_for_hanging_subsystems() {
 #[tokio::test]
 async fn health_counters_match_prometheus_metrics() {
     let gateway = TestGateway::start(ApiSurface::Everything).await;
-    let before = gateway.request("GET", "/health/figures", None).await.json();
+    let before = gateway.request("GET", "/health/counters", None).await.json();
     assert!(before["ingest_seconds"]["count"].is_u64() && before["rate_limited"].is_u64(), "{before}");
     gateway.request("POST", "/api/v1/ves/events/ingest", Some(ADMIN_KEY)).await;
     let metrics = gateway.request("GET", "/metrics", None).await.text;
-    let after = gateway.request("GET", "/health/figures", None).await.json();
+    let after = gateway.request("GET", "/health/counters", None).await.json();
     let reported = after["ingest_seconds"]["count"].as_u64().unwrap();
     let line = format!("sequencer_ingest_latency_seconds_count {reported}");
     assert!(metrics.lines().any(|shown| shown == line), "{line} is not in {metrics}");

@@ -79,7 +79,7 @@ const GATEWAY_PATHS: [&str; 68] = [
     "/api/v1/ves/streams",
     "/health",
     "/health/detailed",
-    "/health/figures",
+    "/health/counters",
     "/health/findings",
     "/health/history",
     "/health/settings",

@@ -5,7 +5,7 @@ use bowline_gateway::ApiSurface;
 use crate::gateway::TestGateway;
 
 const HEALTH_PATHS: [&str; 7] =
-    ["/health", "/api/v1/health", "/health/figures", "/health/counters", "/ready", "/status", "/metrics"];
+    ["/health", "/api/v1/health", "/health/counters", "/ready", "/status", "/metrics"];
 
 #[tokio::test]
 async fn non_gateway_process_serves_only_health_routes() {

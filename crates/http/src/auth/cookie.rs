@@ -9,6 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
+use cookie::{Cookie, CookieBuilder, SameSite};
 use sha2::{Digest as _, Sha256};
 
 /// The header that carries the CSRF token.
@@ -43,9 +44,8 @@ impl<'v> BrowserSessionCookie<'v> {
         let token = headers.get(TOKEN_HEADER)?.to_str().ok()?;
         // HTTP/2 may send each cookie in a separate header.
         let texts = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-        let mut cookies = texts.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
-            let (name, value) = cookie.trim().split_once('=')?;
-            (name.strip_prefix(NAME_PREFIX) == Some(token)).then_some(Self(value))
+        let mut cookies = texts.flat_map(Cookie::split_parse).flatten().filter_map(|cookie| {
+            cookie.value_raw().filter(|_| cookie.name().strip_prefix(NAME_PREFIX) == Some(token)).map(Self)
         });
         cookies.find(|cookie| cookie.csrf_token() == token)
     }
@@ -68,15 +68,20 @@ impl<'v> BrowserSessionCookie<'v> {
     /// served over HTTPS.
     pub fn set_cookie_header(self, request_headers: &HeaderMap, lifetime: Duration) -> String {
         let origin = request_headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
-        let secure = if origin.is_some_and(|origin| origin.starts_with("https:")) { "; Secure" } else { "" };
-        let name = self.csrf_token();
-        let seconds = lifetime.as_secs();
-        format!("{NAME_PREFIX}{name}={}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}", self.0)
+        let is_secure = origin.is_some_and(|origin| origin.starts_with("https:"));
+        self.builder(self.0, lifetime).secure(is_secure).to_string()
     }
 
     /// Returns the `Set-Cookie` value that deletes the cookie.
     pub fn delete_cookie_header(self) -> String {
-        format!("{NAME_PREFIX}{}=; Max-Age=0; HttpOnly; SameSite=Strict", self.csrf_token())
+        self.builder("", Duration::ZERO).to_string()
+    }
+
+    fn builder(self, value: &'v str, lifetime: Duration) -> CookieBuilder<'v> {
+        Cookie::build((format!("{NAME_PREFIX}{}", self.csrf_token()), value))
+            .max_age(lifetime.try_into().unwrap_or(cookie::time::Duration::MAX))
+            .http_only(true)
+            .same_site(SameSite::Strict)
     }
 }
 
@@ -120,9 +125,9 @@ mod tests {
         let over =
             |origin: &str| cookie.set_cookie_header(&headers(&[("origin", origin)]), Duration::from_secs(60));
         let plain = over("http://localhost:8080");
-        assert!(plain.ends_with("=abc; Max-Age=60; HttpOnly; SameSite=Strict"), "{plain}");
-        assert_eq!(over("https://ops.example"), format!("{plain}; Secure"));
-        assert!(cookie.delete_cookie_header().contains("=; Max-Age=0;"));
+        assert!(plain.ends_with("=abc; HttpOnly; SameSite=Strict; Max-Age=60"), "{plain}");
+        assert_eq!(over("https://ops.example"), plain.replace("; Max-Age", "; Secure; Max-Age"));
+        assert!(cookie.delete_cookie_header().ends_with("=; HttpOnly; SameSite=Strict; Max-Age=0"));
         assert!(!format!("{cookie:?}").contains("abc"));
     }
 }

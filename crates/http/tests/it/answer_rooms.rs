@@ -41,7 +41,7 @@ async fn unreserved(_: Principal, PathParams(bytes): PathParams<usize>) -> Vec<u
 async fn serve() -> (TestListener, BuiltResponseCounter, [ApiKeySecret; 2]) {
     let mut setup = ListenerSetup::new().await;
     setup.limits.body_bytes_max = 1 << 20;
-    setup.limits.bytes_under_way_max = MEMORY_BYTES;
+    setup.limits.bytes_in_flight_max = MEMORY_BYTES;
     let keys = [setup.create_read_only_key().await, setup.create_read_only_key().await];
     let built = BuiltResponseCounter::default();
     let routes = Router::new()

@@ -243,7 +243,7 @@ async fn assert_parsed_values_are_charged_until_response(holding: MethodRouter<w
     let mut setup = ListenerSetup::new().await;
     // The total budget is then twice the maximum body size.
     setup.limits.body_bytes_max = 1 << 20;
-    setup.limits.bytes_under_way_max = 0;
+    setup.limits.bytes_in_flight_max = 0;
     let proceed = watch::Sender::new(false);
     let routes = Router::new().route("/hold", holding).with_state(proceed.clone());
     let listener = Arc::new(setup.serve(routes).await);
@@ -279,7 +279,7 @@ async fn hold_rejection(
 async fn rejected_body_holds_no_memory() {
     let mut setup = ListenerSetup::new().await;
     setup.limits.body_bytes_max = 1 << 20;
-    setup.limits.bytes_under_way_max = 0;
+    setup.limits.bytes_in_flight_max = 0;
     let proceed = watch::Sender::new(false);
     let holding = Router::new().route("/hold", post(hold_rejection)).with_state(proceed.clone());
     let listener = setup.serve(routes().merge(holding)).await;

@@ -112,7 +112,7 @@ async fn early_error_sets_status_and_late_error_truncates() {
 async fn unread_responses_exhaust_only_their_tenants_memory() {
     let mut setup = ListenerSetup::new().await;
     setup.limits.body_bytes_max = 4 << 20;
-    setup.limits.bytes_under_way_max = 8 << 20;
+    setup.limits.bytes_in_flight_max = 8 << 20;
     let greedy = setup.create_read_only_key().await;
     let other = setup.create_read_only_key().await;
     let (listener, _) = serve(setup).await;
@@ -142,7 +142,7 @@ async fn unread_responses_exhaust_only_their_tenants_memory() {
 async fn unfinished_bodies_exhaust_only_their_tenants_memory() {
     let mut setup = ListenerSetup::new().await;
     setup.limits.body_bytes_max = 4 << 20;
-    setup.limits.bytes_under_way_max = 8 << 20;
+    setup.limits.bytes_in_flight_max = 8 << 20;
     let greedy = setup.create_read_only_key().await;
     let other = setup.create_read_only_key().await;
     let (listener, _) = serve(setup).await;

@@ -18,7 +18,7 @@ pub struct EventLogFacts {
     pub health: Fact<HealthProbeResponse>,
     /// The response of `/ready`.
     pub ready: Fact<HealthProbeResponse>,
-    /// The metrics from `/health/figures`, counted since startup or over a window.
+    /// The metrics from `/health/counters`, counted since startup or over a window.
     pub metrics: Fact<HealthCheckMetrics>,
     /// The length of the metrics window in seconds, or `None` if the metrics count since startup.
     pub window_secs: Option<u64>,

@@ -181,14 +181,7 @@ mod threshold {
 
 /// Formats a byte count in human-readable units.
 fn format_bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if value < 1_024.0 {
-            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
-        }
-        value /= 1_024.0;
-    }
-    format!("{value:.1} TiB")
+    bytesize::ByteSize(bytes).to_string()
 }
 
 /// Returns `part` as a percentage of `whole`, or 0 if `whole` is 0.

@@ -1,4 +1,4 @@
-//! Checks on what a node reports about itself at `/health`, `/ready`, `/health/figures` and
+//! Checks on what a node reports about itself at `/health`, `/ready`, `/health/counters` and
 //! `/health/detailed`.
 //!
 //! A metric that a node of another version does not report counts as 0, so that its other metrics can still

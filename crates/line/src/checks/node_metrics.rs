@@ -1,4 +1,4 @@
-//! The metrics that health checks need from a running node. The node serves them at `/health/figures`, and
+//! The metrics that health checks need from a running node. The node serves them at `/health/counters`, and
 //! they are evaluated outside it.
 //!
 //! Values count from startup, and subtracting two responses gives the values for an interval. Each value

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::environment::{
     ENVIRONMENT, ProcessEnvironment, environment, is_applicable_variable, normalize_value, variable_warnings,
 };
-use super::{Config, LogFormatSetting, aliases};
+use super::{Config, LogFormatSetting, removed};
 use crate::optional::unsupported_setting_error;
 
 /// The minimum Jaro-Winkler similarity for suggesting a key.
@@ -195,7 +195,7 @@ impl Config {
                 Value::Object(Map::new())
             }
         };
-        aliases::resolve(&mut tree, &mut faults);
+        removed::report(&mut tree, &mut faults);
         validate_against_defaults(&mut tree, &defaults, "", source, &mut faults);
         for variable in ENVIRONMENT {
             let given = source.get(variable.name).filter(|text| is_applicable_variable(variable.name, text));

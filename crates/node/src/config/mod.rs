@@ -5,7 +5,7 @@
 
 #[cfg(feature = "chain")]
 mod accumen;
-mod aliases;
+mod removed;
 mod aws;
 mod backup;
 #[cfg(feature = "agents")]
@@ -344,8 +344,8 @@ impl Config {
                     .to_owned(),
             );
         }
-        if self.line.bulky_share_percent > 100 {
-            problems.push("line.bulky_share_percent must be 1 to 100".to_owned());
+        if self.line.large_request_share_percent > 100 {
+            problems.push("line.large_request_share_percent must be 1 to 100".to_owned());
         }
         if self.store.url.is_none() && !self.roles.has_ingest_role() && self.roles != ProcessRoles::NONE {
             problems.push(format!(

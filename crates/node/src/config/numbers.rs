@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(refused.len(), 1);
         assert!(refused[0].contains("line.limits.request_secs_max (REQUEST_TIMEOUT_SECS)"), "{refused:?}");
         assert_eq!(problems_with_value("/store/lock_ms_max", 1 << 31).len(), 1);
-        assert_eq!(problems_with_value("/line/bulky_share_percent", 101).len(), 1);
+        assert_eq!(problems_with_value("/line/large_request_share_percent", 101).len(), 1);
         assert_eq!(problems_with_value("/api/port", 0), Vec::<String>::new());
     }
 }

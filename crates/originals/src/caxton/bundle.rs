@@ -132,7 +132,7 @@ fn section_requests(last: Duration) -> Vec<(&'static str, Call)> {
         ("node.json", get(&["agent-node"])),
         ("agents.json", page(&["agents"])),
         ("deployments.json", page(&["agent-deployments"])),
-        ("dead-letters.json", page(&["agent-letters"])),
+        ("dead-letters.json", page(&["agent-dead-letters"])),
         ("conversations.json", page(&["conversations"])),
         ("messages.json", page(&["messages"])),
         ("tasks.json", page(&["agent-tasks"])),

@@ -172,11 +172,7 @@ impl Failure {
 
     /// Returns the message truncated to its limit, at a character boundary.
     fn bounded_message(&self) -> &str {
-        let mut end = self.message.len().min(FAILURE_MESSAGE_BYTES_MAX);
-        while !self.message.is_char_boundary(end) {
-            end -= 1;
-        }
-        &self.message[..end]
+        &self.message[..self.message.floor_char_boundary(FAILURE_MESSAGE_BYTES_MAX)]
     }
 }
 

@@ -159,22 +159,6 @@ pub struct DeliveryPage {
     pub data: Vec<Delivery>,
     /// The `cursor` for the next page; null on the last page.
     pub next: Option<String>,
-    /// Deprecated: use `next`.
-    #[serde(default)]
-    #[schema(required = true)]
-    pagination: DeliveryPagination,
-}
-
-/// Deprecated: use the page's `next`.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-#[schema(deprecated)]
-pub(super) struct DeliveryPagination {
-    /// The maximum number of deliveries on the page.
-    limit: usize,
-    /// Whether another page follows.
-    has_more: bool,
-    /// The same as `next`.
-    next_cursor: Option<String>,
 }
 
 /// The requeued deliveries.
@@ -237,12 +221,11 @@ pub(super) async fn page_of(
     jobs.truncate(limit);
     let next = if has_more { jobs.last().map(format_cursor) } else { None };
     jobs.retain(|record| scope.includes_store(record.job.stream.store_id));
-    let pagination = DeliveryPagination { limit, has_more, next_cursor: next.clone() };
     let mut data: Vec<Delivery> = jobs.iter().map(delivery_summary).collect();
     for delivery in &mut data {
         flag_execution(state, delivery).await?;
     }
-    Ok(DeliveryPage { data, next, pagination })
+    Ok(DeliveryPage { data, next })
 }
 
 /// Retrieve a delivery, including the event as passed to templates and its last 50 attempts.

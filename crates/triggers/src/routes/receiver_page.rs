@@ -201,7 +201,7 @@ fn render_page(
     next: Option<&str>,
 ) -> String {
     let ReceiverPageVisitor { endpoint, link_expires_at: ends_at, .. } = visitor;
-    let name = escape_html(&endpoint.name);
+    let name = encode_quoted_attribute(&endpoint.name);
     let state = if endpoint.enabled { endpoint.health.state } else { "disabled" };
     let rows: String = jobs.iter().map(|job| render_row(token, job, attempts)).collect();
     let table = match jobs.is_empty() {
@@ -231,7 +231,7 @@ fn render_row(token: &str, record: &JobRecord, attempts: &[AttemptRecord]) -> St
             attempt.executed_at,
             attempt.status.as_str(),
             attempt.duration_ms,
-            escape_html(detail)
+            encode_quoted_attribute(detail)
         )
     });
     let tried: String = tried.collect();
@@ -255,32 +255,9 @@ fn render_document(title: &str, body: &str) -> String {
     )
 }
 
-/// Escapes text for use in HTML content or attributes.
-fn escape_html(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            '\'' => safe.push_str("&#39;"),
-            letter => safe.push(letter),
-        }
-    }
-    safe
-}
 
 #[cfg(test)]
 mod tests {
     use super::escape_html;
 
-    #[test]
-    fn receiver_text_is_html_escaped() {
-        assert_eq!(
-            escape_html("<script>alert(\"1\" & '2')</script>"),
-            "&lt;script&gt;alert(&quot;1&quot; &amp; &#39;2&#39;)&lt;/script&gt;"
-        );
-        assert_eq!(escape_html("plain é"), "plain é");
-    }
 }

@@ -141,7 +141,8 @@ fn validate_custom_name(name: &str) -> Result<(), String> {
 }
 
 fn unknown_field_message(name: &str, fields: &[(&str, EventFieldKind)]) -> String {
-    let near = fields.iter().map(|(known, _)| (edit_distance(name, known), *known)).min();
+    let name = format!("{name:.NAME_CHARS_MAX$}");
+    let near = fields.iter().map(|(known, _)| (strsim::levenshtein(&name, known), *known)).min();
     match near {
         Some((distance, known)) if distance <= 2 => {
             format!("no event has that field: did you mean `{known}`?")
@@ -150,24 +151,6 @@ fn unknown_field_message(name: &str, fields: &[(&str, EventFieldKind)]) -> Strin
     }
 }
 
-/// The Levenshtein distance between two names.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, a) in left.bytes().enumerate().take(NAME_CHARS_MAX) {
-        let mut diagonal = i;
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-        let mut left_cell = i + 1;
-        for (cell, b) in row.iter_mut().skip(1).zip(right.bytes()) {
-            let above = *cell;
-            left_cell = (diagonal + usize::from(a != b)).min(above + 1).min(left_cell + 1);
-            *cell = left_cell;
-            diagonal = above;
-        }
-    }
-    row.last().copied().unwrap_or(0)
-}
 
 /// Estimates a field's selectivity. A higher value means that fewer events share any given value.
 pub(super) fn selectivity(name: &str) -> u8 {

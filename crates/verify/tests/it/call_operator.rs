@@ -8,13 +8,15 @@ use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, TenantId, Time
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::erasure::{self, ErasureRequest};
 use bowline_ves::{
-    AgentKeyRecord, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Placement, Receipt,
+    ExportedKey, Commitment, Draft, Envelope, ExportHeader, Hash, Placement, Receipt,
     SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use bowline_workflow::call::review_workflow;
 use bowline_workflow::{Action, Actor, EventPosition, Instance, Method, Record, hash_of};
 use serde_json::{Value, json};
 use uuid::Uuid;
+
+use crate::earlier_export::VersionedExportWriter;
 
 pub(crate) const TENANT: TenantId = TenantId::from_bytes([1; 16]);
 const JOURNAL: StreamId = StreamId::new(TENANT, names::JOURNAL_STORE);
@@ -282,9 +284,9 @@ impl ForgingOperator {
                 public_key,
             }],
         };
-        let mut writer = ExportWriter::new_v3(Vec::new(), &header, &[]).unwrap();
+        let mut writer = VersionedExportWriter::new(3, &header, &[], None).unwrap();
         writer
-            .agent_key(&AgentKeyRecord { agent_id: names::JOURNAL_SIGNER, agent_key_id: 1, public_key })
+            .agent_key(&ExportedKey { agent_id: names::JOURNAL_SIGNER, agent_key_id: 1, public_key, ml_dsa_65_public_key: None })
             .unwrap();
         for event in range.iter().map(|index| &self.events[*index]) {
             if let Some(erasure) = &event.erasure {

@@ -5,11 +5,13 @@
 use bowline_types::{BatchId, EventId, Timestamp};
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::{
-    AgentKeyRecord, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Payload, Placement,
+    ExportedKey, Commitment, Draft, Envelope, ExportHeader, Hash, Payload, Placement,
     Receipt, SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash,
     sign_envelope,
 };
 use serde_json::{Value, json};
+
+use crate::earlier_export::VersionedExportWriter;
 
 pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 pub(crate) const RELEASED: &str = "fixtures/5031aad3/sqlite";
@@ -155,9 +157,9 @@ pub(crate) fn export(events: &[(&str, bool)]) -> String {
         vec![SequencerKeyRecord { key_version: 9, sequencer_id: uuid::Uuid::nil(), public_key }];
     let header =
         ExportHeader { stream, sequence_start: 1, sequence_end: count, exported_at: at, sequencer_keys };
-    let mut writer = ExportWriter::new(Vec::new(), &header).unwrap();
+    let mut writer = VersionedExportWriter::new(1, &header, &[], None).unwrap();
     for (number, (text, is_first_release)) in (1_u8..).zip(events) {
-        writer.agent_key(&AgentKeyRecord { agent_id, agent_key_id, public_key }).unwrap();
+        writer.agent_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key: None }).unwrap();
         event["event_id"] = json!(EventId::from_bytes([number; 16]));
         let envelope = Envelope { payload: Payload::Plain((*text).into()), ..sign(&event) };
         writer.event(&envelope, &seal(&envelope, number.into(), at, *is_first_release)).unwrap();

@@ -11,6 +11,7 @@ mod forger;
 mod limits;
 mod pins;
 mod proof_formats;
-mod released;
+#[path = "../../../ves/tests/it/earlier_export.rs"]
+mod earlier_export;
 mod signed_stream;
 mod voters;

@@ -7,7 +7,7 @@ use std::process::Command;
 use bowline_records::chain::header::SignedHeader;
 use bowline_records::chain::receipt::{BridgeOperation, Receipt};
 use bowline_records::chain::verify_call;
-use bowline_verify::approval::{Trusted, verify};
+use bowline_verify::approval::{Pins, verify};
 use bowline_ves::{Hash, canonicalize};
 use bowline_workflow::{EventPosition, Instance, Record};
 use serde::de::DeserializeOwned;
@@ -84,7 +84,7 @@ fn random_histories_replay_as_specified() {
 fn proofs_verify_and_signed_forgeries_do_not() {
     let vectors = vectors();
     let trusted =
-        Trusted { sequencer_key: Some(deserialize_value(&vectors["sequencer_key"])), ..Trusted::default() };
+        Pins { sequencer_keys: vec![deserialize_value(&vectors["sequencer_key"])], ..Pins::default() };
     for proof in items(&vectors["proofs"]) {
         let status = verify(&proof["file"].to_string(), &trusted).map(|proven| proven.instance.status());
         assert_eq!(json!(status.as_ref().ok()), proof["status"], "{}: {status:?}", proof["name"]);

@@ -11,13 +11,14 @@ use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, Timestamp};
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::erasure::{self, ErasureRequest};
 use bowline_ves::{
-    AgentKeyRecord, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Placement,
+    ExportedKey, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, Hash, Placement,
     Receipt, SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash,
     sign_envelope,
 };
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::earlier_export::VersionedExportWriter;
 use crate::call_operator::{TENANT, sequencer, time};
 
 const ORIGIN: &str = "shop.example/log";
@@ -105,7 +106,7 @@ impl SignedStreamFixture {
 
     /// An export of all events, without a checkpoint.
     pub(crate) fn export(&self) -> String {
-        let mut writer = ExportWriter::new_v3(Vec::new(), &self.header(self.head()), &[]).unwrap();
+        let mut writer = VersionedExportWriter::new(3, &self.header(self.head()), &[], None).unwrap();
         self.write_events(&mut writer, self.head(), &[]);
         String::from_utf8(writer.finish(self.head()).unwrap().0).unwrap()
     }
@@ -116,8 +117,8 @@ impl SignedStreamFixture {
         let inclusions = std::mem::take(&mut evidence.inclusions);
         let checkpoint = json!(evidence).to_string();
         let proofs = self.erasure_proofs(end);
-        let start = if proofs.is_empty() { ExportWriter::new_v4 } else { ExportWriter::new_v5 };
-        let mut writer = start(Vec::new(), &self.header(end), &[], &checkpoint).unwrap();
+        let version = if proofs.is_empty() { 4 } else { 5 };
+        let mut writer = VersionedExportWriter::new(version, &self.header(end), &[], Some(&checkpoint)).unwrap();
         self.write_events(&mut writer, end, &inclusions);
         for proof in proofs {
             writer.erasure_proof(&proof.to_string()).unwrap();
@@ -214,13 +215,13 @@ impl SignedStreamFixture {
         }
     }
 
-    fn write_events(&self, writer: &mut ExportWriter<Vec<u8>>, end: u64, inclusions: &[Inclusion]) {
+    fn write_events(&self, writer: &mut VersionedExportWriter, end: u64, inclusions: &[Inclusion]) {
         let mut written_keys = BTreeSet::new();
         for number in 1..=end {
             let LoggedEvent { envelope, key, commitment, erasure } = self.event(number);
             let Envelope { source_agent_id: agent_id, agent_key_id, .. } = *envelope;
             if written_keys.insert((agent_id, agent_key_id)) {
-                writer.agent_key(&AgentKeyRecord { agent_id, agent_key_id, public_key: *key }).unwrap();
+                writer.agent_key(&ExportedKey { agent_id, agent_key_id, public_key: *key, ml_dsa_65_public_key: None }).unwrap();
             }
             if let Some(erasure) = erasure {
                 writer.erasure(erasure).unwrap();

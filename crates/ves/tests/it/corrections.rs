@@ -2,8 +2,9 @@
 //! covers its events with the right root.
 
 use bowline_types::BatchId;
-use bowline_ves::{Commitment, ExportError, ExportReport, ExportWriter, Hash};
+use bowline_ves::{Commitment, ExportError, ExportReport, Hash};
 
+use crate::earlier_export::VersionedExportWriter;
 use crate::export::{agent_key, commitment, event, header, verify};
 
 fn id(n: u8) -> BatchId {
@@ -23,7 +24,7 @@ fn chain() -> [Commitment; 4] {
 
 /// Exports a range with these commitments, each at its earliest possible position.
 fn export(start: u64, end: u64, chain: &[Commitment]) -> Vec<u8> {
-    let mut writer = ExportWriter::new(Vec::new(), &header(start, end)).unwrap();
+    let mut writer = VersionedExportWriter::new(1, &header(start, end), &[], None).unwrap();
     writer.agent_key(&agent_key()).unwrap();
     let mut chain = chain.iter().peekable();
     for n in start..=end {

@@ -5,12 +5,12 @@
 use bowline_types::{EventId, StoreId, StreamId};
 use bowline_ves::erasure::{self, ErasureError, ErasureRequest};
 use bowline_ves::{
-    Draft, ERASED_PAYLOAD, Envelope, ExportWriter, KeySuccession, Payload, SecretKey, SequencerKeyRecord,
+    Draft, ERASED_PAYLOAD, Envelope, KeySuccession, Payload, SecretKey, SequencerKeyRecord,
     TrustedKeys, check_stored_hashes, event_signing_hash, sign_envelope, verify, verify_export,
-    verify_export_with_erasures, verify_export_without_successions,
 };
 
-use crate::export::{agent_key, event, header};
+use crate::earlier_export::VersionedExportWriter;
+use crate::export::{agent_key, event, header, verify_lines};
 use crate::samples;
 
 fn erased(envelope: Envelope) -> Envelope {
@@ -46,7 +46,7 @@ fn export(signer: &SecretKey) -> String {
         public_key: successor().public(),
     });
     let successions = [KeySuccession::sign(&sequencer.key, &successor())];
-    let mut writer = ExportWriter::new_v3(Vec::new(), &header, &successions).unwrap();
+    let mut writer = VersionedExportWriter::new(3, &header, &successions, None).unwrap();
     let first = event(1);
     let second = event(2);
     writer.agent_key(&agent_key()).unwrap();
@@ -100,13 +100,11 @@ fn an_export_reports_an_erasure_under_a_trusted_sequencer_key() {
     let pinned =
         TrustedKeys { sequencer_keys: vec![samples::sequencer().key.public()], ..TrustedKeys::default() };
     let file = export(&successor());
-    let mut found = Vec::<erasure::Erasure>::new();
-    let report =
-        verify_export_with_erasures(file.as_bytes(), &pinned, true, |_, one| found.extend(one)).unwrap();
+    let (report, found) = verify_lines(file.as_bytes(), &pinned, true).unwrap();
     assert_eq!(report.unproven[ERASED_PAYLOAD], 1);
     assert_eq!((found[0].sequence_number, found[0].reason.as_str()), (2, "request 17"));
     for result in [
-        verify_export_without_successions(file.as_bytes(), &pinned, drop),
+        verify_lines(file.as_bytes(), &pinned, false).map(|(report, _)| report),
         verify_export(export(&samples::agent_key()).as_bytes(), &TrustedKeys::default(), drop),
     ] {
         assert!(result.unwrap_err().to_string().contains("trusted sequencer key"));

@@ -5,13 +5,16 @@
 //! forger would. The error must be the same.
 
 use bowline_types::BatchId;
+use bowline_ves::erasure::Erasure;
 use bowline_ves::{
-    AgentKeyRecord, Commitment, Envelope, ExportError, ExportHeader, ExportReport, ExportWriter, Hash,
+    ExportItem, ExportVerifier, ExportWriter,
+    ExportedKey, Commitment, Envelope, ExportError, ExportHeader, ExportReport, Hash,
     Receipt, SecretKey, SequencerKeyRecord, Tree, TrustedKeys, event_signing_hash, leaf_hash, verify_export,
 };
 use proptest::prelude::*;
 use sha2::{Digest, Sha256};
 
+use crate::earlier_export::VersionedExportWriter;
 use crate::samples;
 
 /// The stream has events 1 to 12 and commitments over 1..=4, 5..=9.
@@ -54,16 +57,33 @@ pub(crate) fn header(start: u64, end: u64) -> ExportHeader {
     }
 }
 
-pub(crate) fn agent_key() -> AgentKeyRecord {
-    AgentKeyRecord {
+pub(crate) fn agent_key() -> ExportedKey {
+    ExportedKey {
         agent_id: samples::agent_id(),
         agent_key_id: 1,
         public_key: samples::agent_key().public(),
+        ml_dsa_65_public_key: None,
     }
 }
 
+/// Verifies a file line by line, and returns its erasures.
+pub(crate) fn verify_lines(
+    file: &[u8],
+    pinned: &TrustedKeys,
+    trusts_successors: bool,
+) -> Result<(ExportReport, Vec<Erasure>), ExportError> {
+    let mut verifier = ExportVerifier::new(pinned.clone(), trusts_successors);
+    let mut erasures = Vec::new();
+    for line in file.split_inclusive(|byte| *byte == b'\n') {
+        if let Some(ExportItem::Event(_, erasure)) = verifier.push_line(line)? {
+            erasures.extend(erasure);
+        }
+    }
+    Ok((verifier.finish()?, erasures))
+}
+
 fn export(start: u64, end: u64) -> Vec<u8> {
-    let mut writer = ExportWriter::new(Vec::new(), &header(start, end)).unwrap();
+    let mut writer = VersionedExportWriter::new(1, &header(start, end), &[], None).unwrap();
     if start <= end {
         writer.agent_key(&agent_key()).unwrap();
     }
@@ -418,12 +438,25 @@ fn invalid_headers_end_lines_and_records_are_rejected() {
 }
 
 #[test]
-fn writer_rejects_input_that_would_not_verify() {
-    assert!(ExportWriter::new(Vec::new(), &header(5, 3)).is_err());
-    assert!(ExportWriter::new(Vec::new(), &header(0, 3)).is_err());
-    let mut writer = ExportWriter::new(Vec::new(), &header(3, 9)).unwrap();
+fn a_new_export_is_signed_to_its_last_byte() {
+    let mut writer = ExportWriter::new(Vec::new(), &header(1, 1), &[], None).unwrap();
     writer.agent_key(&agent_key()).unwrap();
-    let put = |writer: &mut ExportWriter<Vec<u8>>, n| {
+    writer.event(&event(1).0, &event(1).1, None).unwrap();
+    assert!(writer.inclusion("{}").is_err() && writer.erasure_proof("{}").is_err());
+    let file = String::from_utf8(writer.finish(12, &samples::sequencer().key).unwrap().0).unwrap();
+    assert!(file.starts_with("{\"bowline_export\":5,"), "{file}");
+    assert!(!verify(file.as_bytes()).unwrap().unproven.contains_key("end.head_sequence"));
+    let error = verify(file.replace("\"head_sequence\":12", "\"head_sequence\":1").as_bytes()).unwrap_err();
+    assert!(error.to_string().contains("no trusted sequencer key signed"), "{error}");
+}
+
+#[test]
+fn writer_rejects_input_that_would_not_verify() {
+    assert!(VersionedExportWriter::new(1, &header(5, 3), &[], None).is_err());
+    assert!(VersionedExportWriter::new(1, &header(0, 3), &[], None).is_err());
+    let mut writer = VersionedExportWriter::new(1, &header(3, 9), &[], None).unwrap();
+    writer.agent_key(&agent_key()).unwrap();
+    let put = |writer: &mut VersionedExportWriter, n| {
         let (envelope, receipt) = event(n);
         writer.event(&envelope, &receipt)
     };
@@ -442,7 +475,7 @@ fn writer_rejects_input_that_would_not_verify() {
     assert!(writer.commitment(&second).is_err());
     let (file, _) = writer.finish(20).unwrap();
     assert_eq!(verify(&file).unwrap().commitment_count, 1);
-    assert!(ExportWriter::new(Vec::new(), &header(1, 2)).unwrap().finish(2).is_err());
+    assert!(VersionedExportWriter::new(1, &header(1, 2), &[], None).unwrap().finish(2).is_err());
 }
 
 proptest! {

@@ -9,6 +9,7 @@
 mod canonical;
 mod check;
 mod corrections;
+mod earlier_export;
 mod envelope;
 mod erasure;
 mod export;

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::BatchId;
 use bowline_ves::{
-    AgentKeyRecord, Commitment, Draft, Envelope, ExportReport, ExportWriter, Hash, Placement, Receipt, Tree,
+    ExportedKey, Commitment, Draft, Envelope, ExportReport, Hash, Placement, Receipt, Tree,
     TrustedKeys, UNPROVEN, event_signing_hash, leaf_hash, sign_envelope, verify_export,
 };
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
+use crate::earlier_export::VersionedExportWriter;
 use crate::export::{agent_key, header};
 use crate::samples;
 
@@ -63,7 +64,7 @@ fn sample_export_lines() -> Vec<Value> {
     };
     let first = seal(1, Hash::ZERO);
     let second = seal(2, first.new_state_root).correcting(first.batch_id);
-    let mut writer = ExportWriter::new(Vec::new(), &header(1, 2)).unwrap();
+    let mut writer = VersionedExportWriter::new(1, &header(1, 2), &[], None).unwrap();
     writer.agent_key(&agent_key()).unwrap();
     for (envelope, receipt) in &events {
         writer.event(envelope, receipt).unwrap();
@@ -78,7 +79,7 @@ fn sample_export_lines() -> Vec<Value> {
 /// Verifies the lines with a recomputed content hash. A problem in a commitment counts as an error even if a
 /// correction replaces it.
 fn verify(lines: &[String]) -> Result<ExportReport, String> {
-    let AgentKeyRecord { agent_id, agent_key_id, public_key } = agent_key();
+    let ExportedKey { agent_id, agent_key_id, public_key, .. } = agent_key();
     let pinned = TrustedKeys {
         sequencer_keys: vec![samples::sequencer().key.public()],
         agent_keys: [((agent_id, agent_key_id), public_key)].into(),

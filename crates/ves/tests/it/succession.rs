@@ -1,11 +1,12 @@
 //! Key successions: trust moves forward from a pinned key, and only by that key's signature.
 
 use bowline_ves::{
-    ExportWriter, KeySuccession, SecretKey, SequencerKeyRecord, SequencerSigner, SuccessionError,
-    TrustedKeys, event_signing_hash, follow_successions, verify_export, verify_export_without_successions,
+    KeySuccession, SecretKey, SequencerKeyRecord, SequencerSigner, SuccessionError,
+    TrustedKeys, event_signing_hash, follow_successions, verify_export,
 };
 
-use crate::export::{agent_key, header};
+use crate::earlier_export::VersionedExportWriter;
+use crate::export::{agent_key, header, verify_lines};
 use crate::samples;
 
 fn key(number: u8) -> SecretKey {
@@ -25,7 +26,7 @@ fn export(signers: &[u8]) -> Vec<u8> {
         |n: u8| SequencerKeyRecord { key_version: n.into(), sequencer_id, public_key: key(n).public() };
     header.sequencer_keys = (1..=4).map(record).collect();
     let mut writer =
-        ExportWriter::new_v3(Vec::new(), &header, &[succession(2, 3), succession(1, 2)]).unwrap();
+        VersionedExportWriter::new(3, &header, &[succession(2, 3), succession(1, 2)], None).unwrap();
     writer.agent_key(&agent_key()).unwrap();
     for (number, &n) in (1..).zip(signers) {
         let signer = SequencerSigner { sequencer_id, key_version: n.into(), key: key(n) };
@@ -54,7 +55,7 @@ fn an_export_verifies_under_the_successors_of_a_pinned_key() {
         let file = export(&signers);
         assert_eq!(verify_export(&file[..], &pinned, |_| {}).is_ok(), following, "{signers:?}");
         assert_eq!(
-            verify_export_without_successions(&file[..], &pinned, |_| {}).is_ok(),
+            verify_lines(&file, &pinned, false).is_ok(),
             exact,
             "{signers:?}"
         );

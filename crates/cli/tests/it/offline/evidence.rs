@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{
-    AgentKeyRecord, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Receipt,
+    ExportedKey, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Receipt,
     SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use serde_json::{Value, json};
@@ -110,13 +110,13 @@ impl OfflineEvidenceFiles {
             }],
         };
         let file = File::create(evidence.path("export.ndjson")).unwrap();
-        let mut writer = ExportWriter::new(file, &header).unwrap();
-        writer.agent_key(&AgentKeyRecord { agent_id, agent_key_id: 1, public_key: agent.public() }).unwrap();
+        let mut writer = ExportWriter::new(file, &header, &[], None).unwrap();
+        writer.agent_key(&ExportedKey { agent_id, agent_key_id: 1, public_key: agent.public(), ml_dsa_65_public_key: None }).unwrap();
         for (envelope, receipt) in &events {
-            writer.event(envelope, receipt).unwrap();
+            writer.event(envelope, receipt, None).unwrap();
         }
         writer.commitment(&commitment).unwrap();
-        writer.finish(EVENTS).unwrap();
+        writer.finish(EVENTS, &sequencer.key).unwrap();
 
         let (envelope, receipt) = &events[2];
         let proof = tree.path(2).unwrap();

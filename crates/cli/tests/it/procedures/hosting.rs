@@ -53,5 +53,5 @@ async fn crash_an_agent(api: &TestApiClient, modules: &Path) {
             api.post("/api/v1/agents/crasher/invoke", json!({ "content": content }).to_string()).await;
         assert_eq!(response.json()["performative"], answer);
     }
-    until(async || api.get("/api/v1/agent-letters").await.json()["data"][0]["agent"] == "crasher").await;
+    until(async || api.get("/api/v1/agent-dead-letters").await.json()["data"][0]["agent"] == "crasher").await;
 }

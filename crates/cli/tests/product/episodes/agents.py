@@ -17,7 +17,7 @@ STOPS = [
 
 
 def letters(org):
-    return org.api("GET", "agent-letters?limit=100")["data"]
+    return org.api("GET", "agent-dead-letters?limit=100")["data"]
 
 
 def deploy_caller(org, receiver):

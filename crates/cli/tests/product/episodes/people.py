@@ -93,7 +93,7 @@ def episode_alone_a_restore_keeps_enrolments_and_revocations(org):
     for passkey, endorser in ((lost, None), (kept, lost)):
         check(enrol(org, person, passkey, endorser)[0] == 200, "a passkey was rejected")
     earlier = signed_approval(org, made, person, kept)
-    org.cli("approvals", "passkeys", "reviewer", "--revoke", lost.fingerprint)
+    org.cli("people", "passkeys", "reviewer", "--revoke", lost.fingerprint)
     check(org.request("GET", f"{USERS}/me", None, person)[0] == 401, "a revocation leaves a session")
     org.site.restore()
     yield
@@ -110,13 +110,13 @@ def episode_imported_people_are_notified(org):
     org.api("PUT", "/approvals/api/v1/messages/sender", action("rest", url=inbox.url))
     rows = ["Work Email;Full Name;Roles;Manager;Cost centre", "jo@x.example;Jo Müller;Approver;Al Brown;7"]
     file.write_text("\r\n".join([*rows, "not an address;Al Brown;;;7"]), encoding="utf-16")
-    org.cli("approvals", "import-people", file, exits=(2,))
+    org.cli("people", "import", file, exits=(2,))
     file.write_text("\r\n".join([*rows, "al@x.example;Al Brown;;;7"]), encoding="utf-8-sig")
-    planned = org.cli("approvals", "import-people", file, "--dry-run")["data"]
+    planned = org.cli("people", "import", file, "--dry-run")["data"]
     check(not org.api("GET", USERS)["data"], "an invalid file or a dry run added people")
-    check(org.cli("approvals", "import-people", file)["data"] == planned, "the dry run predicted something else")
+    check(org.cli("people", "import", file)["data"] == planned, "the dry run predicted something else")
     yield
-    check(org.cli("approvals", "import-people", file)["data"]["unchanged"] == 2, "a repeated import changes people")
+    check(org.cli("people", "import", file)["data"]["unchanged"] == 2, "a repeated import changes people")
     al, jo = org.api("GET", USERS)["data"]
     check((jo["name"], jo["managerId"]) == ("Jo Müller", al["id"]), f"the import gave {jo}")
     org.apply(workflows=[WORKFLOW])

@@ -105,9 +105,9 @@ def episode_a_failed_run_is_reported(org):
     check(named == set(orders), "the dead letters do not lead to their orders")
     report = org.site.cli("doctor", exits=range(10))
     check("messages were dead-lettered" in json.dumps(report), f"doctor reports {report}")
-    status, response = org.request("POST", "agent-letters/replay", {"agent": "caller"})
+    status, response = org.request("POST", "agent-dead-letters/retry", {"agent": "caller"})
     check(status >= 400 and "not repeated" in str(response), f"a failed run was repeated: {response}")
-    org.api("POST", "agent-letters/purge", {"agent": "caller"})
+    org.api("POST", "agent-dead-letters/delete", {"agent": "caller"})
     check(not letters(org), "the dead letters were not purged")
 
 

@@ -19,42 +19,10 @@ use crate::approvals::{API_PREFIX, ApprovalPageArgs, ApprovalsConnectionArgs};
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(in crate::approvals) enum Command {
-    /// Sign in with the password on standard input, and print a token to use as the API key
-    SignIn {
-        /// The name to sign in with
-        login: String,
-        /// The organization's name, if you belong to several
-        #[arg(long, value_name = "NAME")]
-        to: Option<String>,
-    },
-    /// List the people of the organization
-    People(ApprovalPageArgs),
-    /// Add a person (administrators only)
-    AddPerson(NewPersonArgs),
-    /// Change or deactivate a person (administrators only)
-    ChangePerson(PersonChangeArgs),
-    /// Create and update people from a CSV file (administrators only)
-    ImportPeople(import::Options),
-    /// List, revoke or reset a person's passkeys
-    Passkeys(passkeys::Options),
-    /// Print a single-use invitation with which a person chooses a password (administrators only)
-    Invite {
-        /// The person's name, login or ID
-        person: String,
-    },
-    /// Delegate your decisions during an absence; omit the person to end the delegation
-    Delegate(DelegationArgs),
-}
-
-// The same commands as `bowline people` names them.
-#[derive(Debug, Subcommand)]
-#[command(defer = true)]
-pub(in crate::approvals) enum PeopleShortcutCommand {
     /// List the people of the organization; the default
     List(ApprovalPageArgs),
     /// Add a person (administrators only)
-    #[command(visible_alias = "add")]
-    Create(NewPersonArgs),
+    Add(NewPersonArgs),
     /// Change or deactivate a person (administrators only)
     Update(PersonChangeArgs),
     /// Create and update people from a CSV file (administrators only)
@@ -70,19 +38,6 @@ pub(in crate::approvals) enum PeopleShortcutCommand {
     Delegate(DelegationArgs),
 }
 
-impl From<PeopleShortcutCommand> for Command {
-    fn from(shortcut: PeopleShortcutCommand) -> Self {
-        match shortcut {
-            PeopleShortcutCommand::List(page) => Self::People(page),
-            PeopleShortcutCommand::Create(person) => Self::AddPerson(person),
-            PeopleShortcutCommand::Update(change) => Self::ChangePerson(change),
-            PeopleShortcutCommand::Import(options) => Self::ImportPeople(options),
-            PeopleShortcutCommand::Passkeys(options) => Self::Passkeys(options),
-            PeopleShortcutCommand::Invite { person } => Self::Invite { person },
-            PeopleShortcutCommand::Delegate(delegation) => Self::Delegate(delegation),
-        }
-    }
-}
 
 #[derive(Debug, Args)]
 pub(in crate::approvals) struct NewPersonArgs {
@@ -153,17 +108,16 @@ pub(in crate::approvals) async fn run(
     command: Command,
 ) -> CommandResult {
     match command {
-        Command::SignIn { login, to } => sign_in::run(context, listener, &login, to).await,
-        Command::People(page) => {
+        Command::List(page) => {
             listener.call_and_print(context, &page.add_to(listener.get(&["users"])), show).await
         }
-        Command::AddPerson(NewPersonArgs { login, public_key, profile }) => {
+        Command::Add(NewPersonArgs { login, public_key, profile }) => {
             context.reject_curl()?;
             let mut body = json!({ "login": login, "name": login, "publicKey": public_key });
             profile.add_to(&mut body, context, listener).await?;
             save(context, listener, &listener.post(&["users"], &body)?, &body).await
         }
-        Command::ChangePerson(PersonChangeArgs { person, active, if_version, profile }) => {
+        Command::Update(PersonChangeArgs { person, active, if_version, profile }) => {
             context.reject_curl()?;
             let mut body = active.map_or_else(|| json!({}), |active| json!({ "isActive": active }));
             profile.add_to(&mut body, context, listener).await?;
@@ -178,7 +132,7 @@ pub(in crate::approvals) async fn run(
             let call = Call::patch(&[API_PREFIX.as_slice(), &["users", &id]].concat(), &body)?;
             save(context, listener, &listener.add_organization_header(call), &body).await
         }
-        Command::ImportPeople(options) => import::run(context, listener, options).await,
+        Command::Import(options) => import::run(context, listener, options).await,
         Command::Passkeys(options) => passkeys::run(context, listener, options).await,
         Command::Invite { person } => {
             context.reject_curl()?;

@@ -1,4 +1,4 @@
-//! `bowline approvals import-people`: sends a CSV file to the node repeatedly, until all of it has been
+//! `bowline people import`: sends a CSV file to the node repeatedly, until all of it has been
 //! applied.
 //!
 //! The node parses and validates the file. The first response lists all changes; later responses list only

@@ -1,4 +1,4 @@
-//! `bowline approvals passkeys`: lists, revokes and resets a person's passkeys.
+//! `bowline people passkeys`: lists, revokes and resets a person's passkeys.
 //!
 //! Only a browser can enrol a passkey or sign with one, so that happens in the console.
 

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::approvals::{ApprovalsConnectionArgs, parse_data};
 
-pub(super) async fn run(
+pub(in crate::approvals) async fn run(
     context: &CommandContext,
     listener: &ApprovalsConnectionArgs,
     login: &str,
@@ -41,8 +41,8 @@ pub(super) async fn run(
 
 /// The first line of standard input, without a byte order mark or line ending.
 pub(super) fn read_password() -> Result<String, CommandError> {
-    let mut line = String::new();
-    let read = io::stdin().lock().read_line(&mut line);
-    read.map_err(|error| CommandError::usage(format!("cannot read the password: {error}")))?;
-    Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+    let mut line = Vec::new();
+    let read = io::stdin().lock().read_until(b'\n', &mut line).and_then(|_| bowline_files::decode(&line));
+    let line = read.map_err(|error| CommandError::usage(format!("cannot read the password: {error}")))?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -20,10 +20,10 @@ use super::agent_and_public_key;
 #[derive(Debug, Args)]
 pub(crate) struct KeyArgs {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// The id or local name of the agent that owns the key
-    #[arg(long, alias = "agent-id", value_name = "AGENT", value_parser = AgentRef::parse)]
+    #[arg(long, value_name = "AGENT", value_parser = AgentRef::parse)]
     agent: AgentRef,
     /// The key id, unique per agent
     #[arg(long, value_name = "N")]
@@ -42,13 +42,13 @@ impl KeyArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RotateOptions {
     /// The tenant [default: the saved tenant]
-    #[arg(long, alias = "tenant-id", value_name = "UUID")]
+    #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
     /// Generate this local agent's next key, and sign with it from now on
     #[arg(long, value_name = "NAME", value_parser = parse_agent_name, conflicts_with_all = ["agent", "public_key", "proof"])]
     name: Option<String>,
     /// The agent that gets the key
-    #[arg(long, alias = "agent-id", value_name = "UUID", required_unless_present = "name")]
+    #[arg(long, value_name = "UUID", required_unless_present = "name")]
     agent: Option<AgentId>,
     /// The new key's id [default: the next id]
     #[arg(long, value_name = "N")]

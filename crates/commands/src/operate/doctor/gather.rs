@@ -222,7 +222,7 @@ async fn fetch_metrics(
     client: &Client,
     options: &Options,
 ) -> Result<Fact<HealthCheckMetrics>, CommandError> {
-    let path = ["health", "figures"];
+    let path = ["health", "counters"];
     let before: Fact<HealthCheckMetrics> = get_typed(client, &path).await;
     let (Ok(before), Some(secs)) = (&before, options.window) else { return Ok(before) };
     if !context.quiet() {

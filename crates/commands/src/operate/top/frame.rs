@@ -150,17 +150,12 @@ fn format_median_and_p99(seconds: &HistogramSnapshot) -> String {
 }
 
 fn format_duration(secs: u64) -> String {
-    match secs {
-        0..60 => format!("{secs} s"),
-        60..3_600 => format!("{} min", secs / 60),
-        3_600..86_400 => format!("{} h {} min", secs / 3_600, secs % 3_600 / 60),
-        _ => format!("{} d {} h", secs / 86_400, secs % 86_400 / 3_600),
-    }
+    let precision = if secs < 3_600 { 1 } else { 60 };
+    humantime::format_duration(std::time::Duration::from_secs(secs - secs % precision)).to_string()
 }
 
 fn format_bytes(count: u64) -> String {
-    let mib = count as f64 / (1 << 20) as f64;
-    if mib < 1_024.0 { format!("{mib:.0} MiB") } else { format!("{:.1} GiB", mib / 1_024.0) }
+    bytesize::ByteSize(count).to_string()
 }
 
 #[cfg(test)]

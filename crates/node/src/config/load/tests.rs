@@ -169,16 +169,16 @@ fn invalid_setting_error_includes_its_path() {
 
 #[test]
 #[cfg(all(feature = "agents", feature = "triggers"))]
-fn alias_sets_its_target_setting_and_using_both_names_is_an_error() {
-    let file = "line: {large_request_share_percent: 7, limits: {bytes_in_flight_max: 300000000}}
-triggers: {delivery: {breaker_wait_hours_max: 9}}
-agents: {dead_letters_max: 5000}";
-    let settings = serde_json::to_value(load("yaml", file, &[]).unwrap()).unwrap();
-    assert_eq!(settings["line"]["bulky_share_percent"], 7);
-    assert_eq!(settings["line"]["limits"]["bytes_under_way_max"], 300_000_000);
-    assert_eq!(settings["triggers"]["delivery"]["barred_hours_max"], 9);
-    assert_eq!(settings["agents"]["letters_max"], 5000);
-
-    let error = load("yaml", "agents: {dead_letters_max: 5000, letters_max: 6000}", &[]).unwrap_err();
-    assert!(error.to_string().contains("another name for `agents.letters_max`"), "{error}");
+fn a_renamed_setting_is_an_error_that_names_its_successor() {
+    for (section, previous, current) in [
+        ("line: {@}", "bulky_share_percent", "large_request_share_percent"),
+        ("line: {limits: {@}}", "bytes_under_way_max", "bytes_in_flight_max"),
+        ("triggers: {delivery: {@}}", "barred_hours_max", "breaker_wait_hours_max"),
+        ("agents: {@}", "letters_max", "dead_letters_max"),
+    ] {
+        let load_with = |name: &str| load("yaml", &section.replace('@', &format!("{name}: 9")), &[]);
+        load_with(current).unwrap();
+        let error = load_with(previous).unwrap_err().to_string();
+        assert!(error.contains(&format!("rename it to `{current}`")), "{error}");
+    }
 }

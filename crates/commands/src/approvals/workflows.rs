@@ -1,4 +1,4 @@
-//! `bowline approvals templates`: lists, checks and publishes workflows.
+//! `bowline workflows`: lists, checks and publishes workflows.
 //!
 //! A template is sent as it was written, so the node sees which outcomes are missing. Inferred outcomes and warnings go
 //! to standard error.
@@ -13,7 +13,7 @@ use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;
 use bowline_terminal::response::{self, ApiResponseEnvelope};
 use bowline_types::json_value;
-use clap::Args;
+use clap::Subcommand;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -23,60 +23,69 @@ use crate::verify::read_document;
 /// The page size for listing workflows.
 const PAGE_SIZE: usize = 100;
 
-#[derive(Debug, Default, Args)]
-pub(super) struct Options {
-    /// Publish the workflow in this YAML or JSON file
-    #[arg(long, value_name = "FILE")]
-    pub(super) publish: Option<PathBuf>,
-    /// Publish it as the next version of this workflow (name or id) [default: the name in the file]
-    #[arg(long, value_name = "WORKFLOW", requires = "publish", conflicts_with_all = ["check", "example"])]
-    pub(super) update: Option<Option<String>>,
-    /// Update the workflow only if this version is still the published one
-    #[arg(long, value_name = "N", requires = "update")]
-    pub(super) if_version: Option<u64>,
-    /// Validate the workflow in this YAML or JSON file without publishing it
-    #[arg(long, value_name = "FILE", conflicts_with = "publish")]
-    pub(super) check: Option<PathBuf>,
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(super) enum Command {
+    /// List the published workflows; the default
+    List(ApprovalPageArgs),
+    /// Publish a new workflow
+    Publish {
+        /// The workflow, as YAML or JSON
+        file: PathBuf,
+    },
+    /// Publish the next version of a workflow
+    Update {
+        /// The new version, as YAML or JSON
+        file: PathBuf,
+        /// The workflow's name or ID [default: the name in the file]
+        #[arg(long, value_name = "WORKFLOW")]
+        workflow: Option<String>,
+        /// Update the workflow only if this version is still the published one
+        #[arg(long, value_name = "N")]
+        if_version: Option<u64>,
+    },
+    /// Validate a workflow without publishing it
+    Check {
+        /// The workflow, as YAML or JSON
+        file: PathBuf,
+    },
     /// Print an example workflow: a purchase with an approver, an escalation and cancellation
-    #[arg(long, conflicts_with_all = ["publish", "check"])]
-    pub(super) example: bool,
-    #[command(flatten)]
-    pub(super) page: ApprovalPageArgs,
+    Example,
 }
 
 pub(super) async fn run(
     context: &CommandContext,
     listener: &ApprovalsConnectionArgs,
-    options: Options,
+    command: Command,
 ) -> CommandResult {
-    let Options { publish, update, if_version, check, example, page } = options;
-    if example {
-        output::raw(EXAMPLE.as_bytes())?;
-        return Ok(CommandExitCode::Done);
-    }
-    let is_check = check.is_some();
-    let Some(file) = publish.or(check) else {
-        return listener
-            .call_and_print(context, &page.add_to(listener.get(&["workflows"])), show::print_workflows)
-            .await;
-    };
-    let template = read_document(&file)?;
-    let (content_type, name) = identify(&file, &template)?;
-    let call = match update {
-        Some(workflow) => {
-            let id = find(context, listener, &workflow.unwrap_or(name)).await?.to_string();
-            listener.add_organization_header(Call::put(
-                &[API_PREFIX.as_slice(), &["workflows", &id]].concat(),
-                &Value::Null,
-            )?)
+    let file = match &command {
+        Command::Example => {
+            output::raw(EXAMPLE.as_bytes())?;
+            return Ok(CommandExitCode::Done);
         }
-        None if is_check => listener.post(&["workflows", "check"], &Value::Null)?,
-        None => listener.post(&["workflows"], &Value::Null)?,
+        Command::List(page) => {
+            let call = page.add_to(listener.get(&["workflows"]));
+            return listener.call_and_print(context, &call, show::print_workflows).await;
+        }
+        Command::Publish { file } | Command::Update { file, .. } | Command::Check { file } => file,
     };
-    let mut call = call.with_body(content_type, template.into()).shown_as_file(&file);
-    if let Some(version) = if_version {
-        call = call.header("if-match", format!("\"{version}\""));
-    }
+    let is_check = matches!(command, Command::Check { .. });
+    let template = read_document(file)?;
+    let (content_type, name) = identify(file, &template)?;
+    let call = if let Command::Update { workflow, if_version, .. } = &command {
+        let id = find(context, listener, workflow.as_ref().unwrap_or(&name)).await?.to_string();
+        let call = Call::put(&[API_PREFIX.as_slice(), &["workflows", &id]].concat(), &Value::Null)?;
+        let call = listener.add_organization_header(call);
+        match if_version {
+            Some(version) => call.header("if-match", format!("\"{version}\"")),
+            None => call,
+        }
+    } else if is_check {
+        listener.post(&["workflows", "check"], &Value::Null)?
+    } else {
+        listener.post(&["workflows"], &Value::Null)?
+    };
+    let call = call.with_body(content_type, template.into()).shown_as_file(file);
     let Some(response) = listener.call(context, &call).await? else { return Ok(CommandExitCode::Done) };
     if !is_check {
         let workflow: WorkflowResponse = parse_data(&response)?;
