@@ -11,7 +11,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && install -D --strip target/release/bowline /built/bowline
 
 FROM debian:bookworm-slim
-ARG VERSION=0.5.0
+ARG VERSION=0.6.0
 LABEL org.opencontainers.image.title="bowline" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"

@@ -3,7 +3,7 @@
 # `NODE_HOST` in `.env` names a node of the network; its ports 18101, 14101 and 28101 must be reachable from here.
 services:
   casper-sidecar:
-    image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
+    image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.6.0}
     # The name under which the runbook asks for it.
     container_name: cewce-casper-sidecar
     entrypoint: ["/usr/bin/casper-sidecar"]
@@ -33,7 +33,7 @@ services:
 
   # Approvals at port 3001. They ask the sidecar first; `CASPER_NODE_URL` in `.env` names the JSON-RPC that stands in for it.
   backend:
-    image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
+    image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.6.0}
     # The name under which the runbook asks for it.
     container_name: cewce-backend
     command: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "gateway"]

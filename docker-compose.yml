@@ -5,11 +5,11 @@
 name: bowline
 
 x-bowline: &bowline
-  image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
+  image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.6.0}
   build:
     context: .
     args:
-      VERSION: ${BOWLINE_VERSION:-0.5.0}
+      VERSION: ${BOWLINE_VERSION:-0.6.0}
       BOWLINE_COMMIT: ${BOWLINE_COMMIT:-}
   env_file: .env
   environment: &environment

@@ -8,7 +8,7 @@ x-mounts:
   - &settings ./config.yaml:/etc/caxton/config.yaml:ro
 
 x-node: &node
-  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
+  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.6.0}
   entrypoint: [caxton]
   environment:
     CAXTON_DATA_DIR: /var/lib/bowline

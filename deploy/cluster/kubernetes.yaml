@@ -92,7 +92,7 @@ spec:
             matchLabels: { app: caxton }
       containers:
         - name: caxton
-          image: bowline:0.5.0
+          image: bowline:0.6.0
           command:
             - caxton
             - server

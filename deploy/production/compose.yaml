@@ -18,7 +18,7 @@ x-mounts:
   - &backups backups:/var/backups/bowline
 
 x-member: &member
-  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.5.0}
+  image: &image ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.6.0}
   command: [serve, --config, /etc/bowline/bowline.yaml, "--join=bowline-1:7946,bowline-2:7946,bowline-3:7946"]
   env_file: .env
   depends_on:

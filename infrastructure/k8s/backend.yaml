@@ -28,7 +28,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: backend
-          image: bowline:0.5.0
+          image: bowline:0.6.0
           # All roles, because no other manifest runs the workers that deliver notifications.
           args: ["serve", "--config", "/etc/bowline/runbook.yaml"]
           envFrom:

@@ -83,7 +83,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: casper-sidecar
-          image: bowline:0.5.0
+          image: bowline:0.6.0
           command: ["/usr/bin/casper-sidecar", "--path-to-config", "/etc/casper-sidecar/config.toml"]
           env:
             - name: NODE_HOST

@@ -214,13 +214,17 @@ mod tests {
     const ID: &str = "64527dd3-a654-4410-9327-e58a1492ce77";
     const TIME: &str = "2025-12-20T17:51:10.243123+00:00";
 
-    fn fit(header: &[&str], row: &[&str]) -> (Vec<String>, Vec<String>) {
+    /// Returns the fitted cells and the printed table, which must fit 80 columns.
+    fn fit_and_render(header: &[&str], row: &[&str]) -> (Vec<String>, Vec<String>, String) {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        let (header, mut rows) = fit_to_width(owned(header), vec![owned(row)], 80);
-        let row = rows.remove(0);
-        let lines = row.iter().map(|cell| cell.lines().map(|line| line.chars().count()).max().unwrap_or(0));
-        let widths = lines.zip(&header).map(|(line, title)| line.max(title.chars().count()));
-        assert!(total_width(widths) <= 80, "{header:?} {row:?}");
+        let (header, mut rows, wrap_width) = fit_to_width(owned(header), vec![owned(row)], 80);
+        let table = crate::output::render(Some(header.clone()), rows.clone(), wrap_width);
+        assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
+        (header, rows.remove(0), table)
+    }
+
+    fn fit(header: &[&str], row: &[&str]) -> (Vec<String>, Vec<String>) {
+        let (header, row, _) = fit_and_render(header, row);
         (header, row)
     }
 
@@ -273,9 +277,10 @@ mod tests {
     #[test]
     fn text_in_the_last_column_is_wrapped_between_words() {
         let sentence = "agent 64527dd3-a654-4410-9327-e58a1492ce77 made it and signed it with its key 1";
-        let (_, row) = fit(&["WHEN", "CHAPTER", "WHAT"], &[TIME, "created", sentence]);
-        assert_eq!(row[2].replace('\n', " "), sentence);
-        assert!(row[2].lines().count() > 1);
-        assert_eq!(wrap("abcdef gh", 4), "abcd\nef\ngh");
+        let (_, _, table) = fit_and_render(&["WHEN", "CHAPTER", "WHAT"], &[TIME, "created", sentence]);
+        let start = table.find("WHAT").unwrap();
+        let parts: Vec<&str> = table.lines().skip(1).map(|line| &line[start..]).collect();
+        assert!(parts.len() > 1, "{table}");
+        assert_eq!(parts.join(" "), sentence);
     }
 }

@@ -183,8 +183,8 @@ mod tests {
     fn columns_line_up_without_trailing_blanks() {
         let row = |cells: [&str; 2]| sanitize_row(cells.map(str::to_owned));
         let rows = vec![row(["1", "order"]), row(["100", "x"])];
-        assert_eq!(render(Some(row(["SEQ", "TYPE"])), rows), "SEQ  TYPE\n1    order\n100  x\n");
-        assert_eq!(render(None, vec![row(["head", "7"])]), "head  7\n");
+        assert_eq!(render(Some(row(["SEQ", "TYPE"])), rows, None), "SEQ  TYPE\n1    order\n100  x\n");
+        assert_eq!(render(None, vec![row(["head", "7"])], None), "head  7\n");
     }
 
     #[test]
@@ -200,6 +200,6 @@ mod tests {
         assert_eq!(sanitize("äöü", 2), "äö…");
         assert_eq!(escape_control_chars("a\u{1b}[2J\u{9b}\r\n\tb"), "a\\u001b[2J\\u009b\\u000d\n\tb");
         let row = sanitize_row(["\u{1b}]0;owned\u{7}".to_owned()]);
-        assert!(!render(None, vec![row]).contains('\u{1b}'));
+        assert!(!render(None, vec![row], None).contains('\u{1b}'));
     }
 }

@@ -93,7 +93,7 @@ pub struct Placement<'a> {
 
 impl SequencerSigner {
 
-    /// Signs a receipt for each placement. With shared attestations, this costs little more than one
+    /// Signs a receipt for each placement. The receipts share attestations, so this costs little more than one
     /// signature per event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
         self.seal_in_groups(

@@ -21,7 +21,7 @@ from .actions import ActionMethods, Cause, id_of
 from .canonical import canonical, parse_stored
 from .signing import Agent, Event, Stream, VerificationError, sha256, sized, u32, unhex, uuid_bytes
 
-VERSION = "0.5.0"
+VERSION = "0.6.0"
 #: Events that a node with default settings takes in one request.
 BATCH_EVENTS_MAX = 1_000
 #: Times that one call is sent at most.

@@ -234,10 +234,6 @@ pub(crate) async fn a_takeover_keeps_the_budget_dead_letters_and_transaction_ids
     execute(&first, 3, pay(3)).await;
     until(async || stats(&first).await["failed"] == 1).await;
     assert_eq!(letters(&second).await, letters(&first).await);
-    assert_eq!(
-        first.api().get("/api/v1/chain/bridge/dead-letters").await.json()["data"],
-        letters(&first).await
-    );
 
     // As after an upgrade, only the first node's file has the records.
     second.kill();

@@ -242,7 +242,7 @@ pub(crate) async fn commands_accept_id_prefixes(site: Arc<TestEnvironment>) {
     org.append("task", json!({ "tool": "absent" }), None).await;
     until(async || data("dead-letters list --kind deliveries").await[0]["id"].is_string()).await;
     until(async || data("dead-letters list --kind agents").await[0]["agent"] == "clerk").await;
-    assert_eq!(data("agent dead-letters list").await, data("agent dead-letters list").await);
+    assert_eq!(data("agent dead-letters list").await[0]["agent"], "clerk");
     let admin = org.node.api();
     let listed = admin.get("/api/v1/agent-dead-letters").await.json();
     assert_eq!(listed["data"][0]["agent"], "clerk", "{listed}");

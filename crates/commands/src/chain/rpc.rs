@@ -199,7 +199,7 @@ pub(crate) fn rpc_failure(number: i32, reason: Option<&str>, message: &str) -> C
             format!("the chain returned an error ({number} {name}): {message}"),
         )
     };
-    match code.and_then(|code| advice_for(code, reason, &message)) {
+    match code.and_then(|code| advice_for(code, reason)) {
         Some(step) => failure.with_hint(step),
         None => failure,
     }
@@ -235,7 +235,7 @@ fn exit_code(code: ChainCode) -> CommandExitCode {
     }
 }
 
-fn advice_for(code: ChainCode, reason: Option<&str>, message: &str) -> Option<String> {
+fn advice_for(code: ChainCode, reason: Option<&str>) -> Option<String> {
     let step = match code {
         ChainCode::MethodNotFound if reason == Some(ErrorReasonCode::NoFaucet.code()) => {
             "send tokens from a funded account with `bowline chain transfer`"
@@ -291,9 +291,6 @@ mod tests {
             "the chain returned an error (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
         );
         assert!(failure.hint.unwrap().contains("bowline chain contracts"));
-        let next = |message| rpc_failure(-32601, None, message).hint.unwrap();
-        assert!(next("this node follows the chain: ask the sequencer").contains("to the sequencer"));
-        assert!(next("this chain has no faucet: `chain.faucet` is 0").contains("transfer"));
         let unknown = rpc_failure(-1, None, "x");
         assert_eq!((unknown.exit, unknown.hint), (CommandExitCode::No, None));
     }

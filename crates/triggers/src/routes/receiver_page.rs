@@ -16,6 +16,7 @@ use bowline_http::{
     SessionOrLinkRequest,
 };
 use bowline_types::{TenantId, Timestamp};
+use html_escape::encode_quoted_attribute;
 use serde::Deserialize;
 use uuid::Uuid;
 
@@ -256,8 +257,3 @@ fn render_document(title: &str, body: &str) -> String {
 }
 
 
-#[cfg(test)]
-mod tests {
-    use super::escape_html;
-
-}

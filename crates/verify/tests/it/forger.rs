@@ -67,17 +67,10 @@ fn seal(
     is_first_release: bool,
 ) -> Receipt {
     let signer = SequencerSigner { sequencer_id: uuid::Uuid::nil(), key_version: 9, key: key() };
-    let signer = if is_first_release { signer.with_individual_attestations() } else { signer };
     let Envelope { stream, event_id, .. } = *envelope;
-    signer
-        .seal_all(&[Placement {
-            stream,
-            event_id,
-            signing_hash: &event_signing_hash(envelope),
-            sequence_number,
-            sequenced_at,
-        }])
-        .remove(0)
+    let signing_hash = &event_signing_hash(envelope);
+    let placements = [Placement { stream, event_id, signing_hash, sequence_number, sequenced_at }];
+    if is_first_release { signer.seal_each(&placements) } else { signer.seal_all(&placements) }.remove(0)
 }
 
 /// Signs, sequences and commits an edited step, and adds the key and the commitment to its proof or manifest.

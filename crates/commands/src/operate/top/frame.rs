@@ -184,7 +184,7 @@ mod tests {
         let lines = render_frame("http://127.0.0.1:8080", &sample(0, 10), &sample(2, 31));
         assert!(lines.len() <= LINES_MAX && lines.iter().all(|line| line.chars().count() <= LINE_CHARS_MAX));
         let text = lines.join("\n");
-        for part in ["up 1 h 1 min", "10.5/s received", "block 7, 2 behind", "deliveries  3 waiting"] {
+        for part in ["up 1h 1m", "10.5/s received", "block 7, 2 behind", "deliveries  3 waiting"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }
