@@ -26,7 +26,7 @@ groups:
         labels: { severity: P1 }
         annotations:
           summary: 'No indexer answers'
-          cause: 'New logs of the chains are not put on the line; they are when it comes back.'
+          cause: 'New logs of the chains are not put in the event log; they are when it comes back.'
           fix: 'docker compose up -d ponder-indexers'
       - alert: ApiGatewayDown
         expr: 'absent(up{job=~"api-gateway|bowline"} == 1)'
@@ -181,7 +181,7 @@ groups:
         labels: { severity: P3 }
         annotations:
           summary: '{{ $value | humanize }} logs of chain {{ $labels.chain }} could not be decoded in the last hour'
-          cause: 'The contract emits events that this version does not know. They are on the line as they came, and triggers on their fields do not match them.'
+          cause: 'The contract emits events that this version does not know. They are in the event log as they came, and triggers on their fields do not match them.'
           fix: 'bowline --version; then install a release that knows the contract'
   - name: actions
     rules:
@@ -198,7 +198,7 @@ groups:
         labels: { severity: P1 }
         annotations:
           summary: '{{ $value | humanize }} jobs wait, and matching is held'
-          cause: 'Jobs come much faster than they are delivered; events wait on the line until the queue drains.'
+          cause: 'Jobs come much faster than they are delivered; events wait in the event log until the queue drains.'
           fix: 'docker compose up -d --scale action-workers=3; then bowline doctor --check queue_depth --check deliveries'
       - alert: ActionFailureRateHigh
         expr: 'sum(rate(action_worker_jobs_processed_total{status="failed"}[5m])) / sum(rate(action_worker_jobs_processed_total[5m])) > 0.1'

@@ -166,13 +166,13 @@ mod tests {
             "tail",
             "--",
             "-p",
-            "bowline-line",
+            "bowline-event-log",
             "--",
             "--nocapture",
         ])
         .unwrap();
         let Command::Test(options) = cli.command else { panic!("not parsed as `test`") };
         assert_eq!(options.filter.as_deref(), Some("tail"));
-        assert_eq!(options.cargo_args, ["-p", "bowline-line", "--", "--nocapture"]);
+        assert_eq!(options.cargo_args, ["-p", "bowline-event-log", "--", "--nocapture"]);
     }
 }

@@ -70,7 +70,7 @@ pub(crate) fn build(workspace: &Workspace) -> Result<PathBuf> {
 /// Prints the package counts and the binary's size. Returns `false` if the size exceeds its budget.
 pub(crate) fn check(workspace: &Workspace, binary: &std::path::Path) -> Result<bool> {
     let packages = count_packages(&cargo_tree(workspace, &[])?);
-    let of_the_line = count_packages(&cargo_tree(workspace, &[MINIMAL_BUILD_FLAG])?);
+    let of_the_event_log = count_packages(&cargo_tree(workspace, &[MINIMAL_BUILD_FLAG])?);
     let bytes = fs::metadata(binary).with_context(|| format!("{} is not there", binary.display()))?.len();
     let (line, fits) = check_budget(
         "binary bytes",
@@ -78,7 +78,7 @@ pub(crate) fn check(workspace: &Workspace, binary: &std::path::Path) -> Result<b
         BINARY_BYTES_MAX,
         "find the part that grew, or check [profile.release]",
     );
-    println!("packages: {packages}\npackages of the line alone: {of_the_line}\n{line}");
+    println!("packages: {packages}\npackages of the event log alone: {of_the_event_log}\n{line}");
     Ok(fits)
 }
 

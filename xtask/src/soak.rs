@@ -51,7 +51,6 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
     binary: Option<PathBuf>,
 
-
     /// Run only the experiments whose name contains this
     #[arg(long, value_name = "TEXT", conflicts_with = "fuzz")]
     filter: Option<String>,

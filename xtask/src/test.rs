@@ -56,7 +56,7 @@ pub(crate) struct Options {
     #[arg(long, exclusive = true)]
     pub(crate) no_run: bool,
 
-    /// Passed on to `cargo nextest run`, for instance `-- -p bowline-line --no-capture`; `-- --doc` runs the doctests
+    /// Passed on to `cargo nextest run`, for instance `-- -p bowline-event-log --no-capture`; `-- --doc` runs the doctests
     #[arg(last = true, value_name = "NEXTEST_ARGUMENTS")]
     pub(crate) cargo_args: Vec<String>,
 

@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn finding_shows_location_problem_and_fix() {
-        let finding = TidyFinding::new("crates/line/src/tail.rs", 7, "it is too long", "split it");
-        assert_eq!(finding.to_string(), "crates/line/src/tail.rs:7: it is too long; split it");
+        let finding = TidyFinding::new("crates/event-log/src/tail.rs", 7, "it is too long", "split it");
+        assert_eq!(finding.to_string(), "crates/event-log/src/tail.rs:7: it is too long; split it");
         let finding = TidyFinding::new("commit 1f3d2c1", 0, "`[line] faster` has no body", "write one");
         assert_eq!(finding.to_string(), "commit 1f3d2c1 `[line] faster` has no body; write one");
     }

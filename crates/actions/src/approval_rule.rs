@@ -24,7 +24,6 @@ pub(crate) fn validate(rule: &ApprovalRule) -> Result<(), CallError> {
     problem.map_or(Ok(()), |problem| Err(CallError::invalid("approval.when", problem)))
 }
 
-
 /// The approval workflow that the rule specifies.
 pub(crate) fn workflow(rule: &ApprovalRule) -> Result<CallWorkflow, CallError> {
     match (&rule.workflow, &rule.role) {

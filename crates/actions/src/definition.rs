@@ -152,7 +152,6 @@ impl NamedActionDefinition {
         self.clients.iter().find(|(_, named)| **named == id).map(|(name, _)| name.as_str())
     }
 
-
     pub(crate) fn hash(&self) -> Hash {
         hash_of(&self.effect_settings())
     }

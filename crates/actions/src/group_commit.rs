@@ -29,10 +29,10 @@ impl<T: Clone> GroupCommitQueue<T> {
         loop {
             let (reply, mut response) = oneshot::channel();
             lock(&self.waiting).push((item.clone(), reply));
-            let _turn = tokio::select! {
+            let _guard = tokio::select! {
                 biased;
                 Ok(result) = &mut response => return result,
-                turn = self.writer_lock.lock() => turn,
+                guard = self.writer_lock.lock() => guard,
             };
             let waiting = std::mem::take(&mut *lock(&self.waiting));
             let (group, replies): (Vec<T>, Vec<GroupCommitReplySender>) =

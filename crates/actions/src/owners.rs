@@ -8,7 +8,7 @@ use bowline_deliveries::dispatch::CALL_OWNER;
 use bowline_deliveries::tables::BreakerSettings;
 use bowline_deliveries::{ApprovalRequiredAction, JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind};
 use bowline_runtime::async_trait;
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_types::TenantId;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::tables::actions::{self, CHANGES};
 
 #[derive(Debug)]
-pub(crate) struct NamedActionJobOwnerLookup(pub(crate) Arc<dyn LineStore>);
+pub(crate) struct NamedActionJobOwnerLookup(pub(crate) Arc<dyn EventLogStore>);
 
 #[async_trait]
 impl JobOwners for NamedActionJobOwnerLookup {

@@ -14,11 +14,11 @@
 extern crate bowline_route_macros as utoipa;
 
 mod audit;
-mod chapters;
 mod checks;
 mod cluster;
 mod config;
 mod deployments;
+mod explain;
 mod host;
 mod listener;
 mod metrics;

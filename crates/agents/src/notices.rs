@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bowline_causation::{EventRef, names};
-use bowline_line::{EventLogHandle as Line, NodeAgentKeyError, NodeEventOutcome};
+use bowline_event_log::{EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
 use bowline_runtime::{ShutdownSignal, compute};
 use bowline_store::StoreError;
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Timestamp};
@@ -54,7 +54,7 @@ const SUBSCRIBER_LAG_MAX: usize = 1_024;
 #[derive(Debug, thiserror::Error)]
 enum NoticeAppendError {
     #[error(transparent)]
-    Line(#[from] StoreError),
+    EventLog(#[from] StoreError),
     #[error(transparent)]
     Disk(#[from] StoreFault),
     #[error("the process is stopping: {0}")]
@@ -67,7 +67,7 @@ pub(crate) struct AgentNoticeWriter(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    line: Line,
+    line: EventLogHandle,
     store: AgentStore,
     key: RwLock<Arc<SecretKey>>,
     /// Set when another member holds the event log, in which case no erasure would reach the events in this
@@ -116,7 +116,7 @@ pub(crate) struct MessageDetails {
 
 impl AgentNoticeWriter {
     /// Creates the notice writer for an event log. The key that signs the events is derived from `secret`.
-    pub(crate) fn new(line: Line, store: AgentStore, secret: &Secret) -> Self {
+    pub(crate) fn new(line: EventLogHandle, store: AgentStore, secret: &Secret) -> Self {
         let (live, _) = broadcast::channel(SUBSCRIBER_LAG_MAX);
         Self(Arc::new(Inner {
             line,
@@ -203,7 +203,7 @@ impl AgentNoticeWriter {
                 Ok(BATCH_NOTICES_MAX..) => continue,
                 Ok(_) => POLL_INTERVAL,
                 Err(problem) => {
-                    if !matches!(&problem, NoticeAppendError::Line(error) if error.is_known_outage()) {
+                    if !matches!(&problem, NoticeAppendError::EventLog(error) if error.is_known_outage()) {
                         tracing::warn!(component = "agents", %problem, "Failed to append agent events to the event log; retrying");
                     }
                     RETRY_DELAY

@@ -11,7 +11,7 @@ pub use crate::routes::conversations::{
     AgentConversationResponse, ConversationDetailsResponse as ConversationDetails,
 };
 pub use crate::routes::dead_letters::{AffectedCountResponse, AgentDeadLetterPage, AgentDeadLetterResponse};
-pub use crate::routes::logs::AgentLogLineResponse as LogLine;
+pub use crate::routes::logs::AgentLogLineResponse;
 pub use crate::routes::messages::MessageSentResponse;
 pub use crate::routes::node::{
     AgentNodeResponse, AgentStoreDiskStatus, LatencyDistribution, NodeAgentCounts, NodeBreakerStatus,

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bowline_line::EventLogHandle as Line;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::compute;
 use bowline_types::Secret;
 use tokio::runtime::Handle;
@@ -48,7 +48,7 @@ impl AgentServices {
     /// Fails if the engine does not start, the directory cannot be used, or a setting is invalid.
     pub(crate) async fn open(
         config: Config,
-        line: Line,
+        line: EventLogHandle,
         dir: PathBuf,
         secret: Secret,
     ) -> Result<Self, OpenError> {
@@ -65,7 +65,7 @@ impl AgentServices {
     /// Builds the services on an open store, and restores what was found in it.
     pub(crate) async fn assemble(
         config: Config,
-        line: Line,
+        line: EventLogHandle,
         secret: &Secret,
         sandbox: Sandbox,
         store: AgentStore,

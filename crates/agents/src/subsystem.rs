@@ -12,8 +12,8 @@ use std::time::Duration;
 use bowline_causation::calls::HostedAgentDirectory;
 use bowline_causation::{ActionKind, PortRegistry};
 use bowline_cluster::{ClusterNode, ClusterSettings};
+use bowline_event_log::EventLogHandle;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_line::EventLogHandle as Line;
 use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait, compute};
 use bowline_store::{StoreError, StoreSnapshot};
 use bowline_subsystem::{
@@ -26,10 +26,10 @@ use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 
 use crate::audit;
-use crate::chapters::AgentExplainSections;
 use crate::checks::CHECKS;
 use crate::cluster::{ClusterMember, MemberOptions};
 use crate::config::Config;
+use crate::explain::AgentExplainSections;
 use crate::host::OpenError;
 use crate::listener::AgentMetricsListener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
@@ -82,7 +82,7 @@ impl AgentSubsystem {
 
     async fn open(
         &self,
-        line: Line,
+        line: EventLogHandle,
         secret: Secret,
         ports: &PortRegistry,
     ) -> Result<AgentServices, OpenError> {

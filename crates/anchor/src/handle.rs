@@ -13,7 +13,7 @@ use crate::tables::{
 };
 use bowline_http::ReadScope;
 use bowline_runtime::Clock;
-use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
+use bowline_store::{CommitmentRecord, EventLogStore, Lease, StoreError};
 use bowline_types::{BatchId, StreamId, Timestamp};
 use bowline_ves::Commitment;
 use tokio::time::Instant;
@@ -99,7 +99,7 @@ pub struct OnChainVerification {
 #[derive(Debug)]
 pub(crate) struct AnchorSharedState {
     pub(crate) config: Config,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) tables: Arc<dyn AnchorStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) chain: Option<(AnchorChainSettings, EvmRpcClient)>,

@@ -13,12 +13,12 @@ extern crate bowline_route_macros as utoipa;
 
 pub mod abi;
 pub mod audit;
-mod chapters;
 pub mod checks;
 mod code;
 mod config;
 pub mod deploy;
 mod error;
+mod explain;
 mod fees;
 mod follow;
 mod handle;
@@ -39,10 +39,10 @@ mod term;
 pub mod verify;
 mod wallet;
 
-pub use chapters::AnchorEventExplainer;
 pub use code::AnchorFailureCode;
 pub use config::Config;
 pub use error::AnchorError;
+pub use explain::AnchorEventExplainer;
 pub use handle::{AnchorHandle, AnchorOutcome, AnchorProgress, OnChainVerification, current_send};
 pub use registry::{
     AnchorContractClient, AnchorContractError, AnchorContractKind, OnChainHead, OnChainLocation, RevertReason,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bowline_projection::{LeaderElection, LeaderTask};
 use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor, async_trait};
-use bowline_store::{Lease, LineStore, StoreError};
+use bowline_store::{EventLogStore, Lease, StoreError};
 use metrics::gauge;
 use uuid::Uuid;
 
@@ -25,7 +25,7 @@ pub const LEASE: &str = "anchors";
 #[derive(Debug, Clone)]
 pub struct AnchorDependencies {
     /// The store that holds commitments and their anchors.
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// An observer of anchoring stages, for tests. Always `None` in a node.

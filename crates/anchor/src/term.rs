@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::tables::{ANCHORS_CHANGED, AnchorSendState, AnchorStore, AnchorTarget};
 use bowline_runtime::Clock;
-use bowline_store::{Lease, LineStore};
+use bowline_store::{EventLogStore, Lease};
 use bowline_types::{EvmAddress, StreamId};
 use metrics::{counter, gauge};
 use tokio::time::Instant;
@@ -274,7 +274,7 @@ impl AnchorLeaseTerm {
         }
     }
 
-    pub(crate) fn store(&self) -> &dyn LineStore {
+    pub(crate) fn store(&self) -> &dyn EventLogStore {
         self.shared.store.as_ref()
     }
 

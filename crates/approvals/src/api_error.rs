@@ -7,8 +7,8 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bowline_event_log::AppendError;
 use bowline_http::ApiError;
-use bowline_line::AppendError;
 use bowline_store::StoreError;
 use bowline_types::Code;
 use serde::Serialize;

@@ -80,7 +80,7 @@ impl ApprovalPasswordHasher {
     }
 
     async fn derive(&self, password: &str, salt: [u8; SALT_BYTES]) -> Result<[u8; HASH_BYTES], HashError> {
-        let _turn = self.0.acquire().await.map_err(|error| HashError(error.to_string()))?;
+        let _permit = self.0.acquire().await.map_err(|error| HashError(error.to_string()))?;
         let password = Secret::new(password);
         let derived = compute(move || {
             let mut hash = [0; HASH_BYTES];

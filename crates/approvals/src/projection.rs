@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bowline_projection::{Projection, ProjectionEffects, ProjectionError, ProjectionKind, effects};
 use bowline_runtime::async_trait;
 use bowline_store::tables::sqlite::StatementError;
-use bowline_store::{Engine, EntityFilter, LineStore, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{Engine, EntityFilter, EventLogStore, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use rayon::prelude::*;
 use uuid::Uuid;
@@ -212,7 +212,7 @@ pub(crate) async fn refold<E: ApprovalStreamEntity>(
     id: Uuid,
     to: u64,
 ) -> Result<(Option<E>, Vec<OutcomeEvent>), StoreError> {
-    let store: &dyn LineStore = match engine {
+    let store: &dyn EventLogStore = match engine {
         Engine::Sqlite(store) => store,
         Engine::Postgres(store) => store,
     };

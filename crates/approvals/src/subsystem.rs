@@ -25,7 +25,6 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::casper::{ApprovalCasperClient, CasperSidecarSwitches, RegistrationDeployBuilder};
-use crate::chapters::ApprovalExplainer;
 use crate::checks::requests::{self, OUTCOME_CHECKS, STUCK_CHECKS};
 use crate::checks::{
     CHAIN_CHECKS, CHAIN_KEY, CasperSidecarHealth, DEADLINE_CHECKS, GRACE_SECS, STAFFING_CHECKS,
@@ -33,6 +32,7 @@ use crate::checks::{
 };
 use crate::entity::{STORE_ID, approvals_stream};
 use crate::erasure::ApprovalEraser;
+use crate::explain::ApprovalExplainer;
 use crate::listener::{ApprovalsListener, PROBE_PATHS, gateway_router, router};
 use crate::messages::NotificationJobOwnerLookup;
 use crate::service::{
@@ -356,7 +356,7 @@ impl Subsystem for ApprovalsSubsystem {
             sealed_columns: self.sealed_columns(dependencies, Some(&secret))?,
             lifecycle_sources: vec![Arc::new(ApprovalExplainer(service.clone()))],
             facts,
-            start: Box::new(move |SubsystemTasks { followers, request_tasks: servants }| {
+            start: Box::new(move |SubsystemTasks { followers, request_tasks }| {
                 let shutdown = followers.shutdown().clone();
                 let stopping = shutdown.clone();
                 followers.spawn("approvals event streams", async move {
@@ -400,7 +400,7 @@ impl Subsystem for ApprovalsSubsystem {
                     Ok::<_, SubsystemError>(())
                 });
                 if let Some(listener) = listener {
-                    listener.spawn(routes, servants);
+                    listener.spawn(routes, request_tasks);
                 }
             }),
             ..BuiltSubsystem::default()

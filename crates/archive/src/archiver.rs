@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bowline_line::authorship::is_node_store;
-use bowline_line::export::StreamExport;
-use bowline_line::{CommitError, CommitRange};
+use bowline_event_log::authorship::is_node_store;
+use bowline_event_log::export::StreamExport;
+use bowline_event_log::{CommitError, CommitRange};
 use bowline_records::names;
 use bowline_store::archive::{self, PreparedUpload, Segment, VerifiedSegment};
 use bowline_store::{CommitmentOrigin, CursorRecord, Engine, Lease, ReadQuery, StoreError, StoredEvent};
@@ -31,7 +31,7 @@ pub type BeforeRemovalHook = for<'e> fn(Engine, &'e [StoredEvent]) -> BoxFuture<
 
 /// Moves events to the archive that is attached to the store.
 pub struct Archiver {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) config: Config,
     pub(crate) cursor_sources: Vec<CursorSource>,
     before_removal: Vec<BeforeRemovalHook>,
@@ -48,7 +48,7 @@ impl std::fmt::Debug for Archiver {
 impl Archiver {
     /// Creates an archiver. It starts no background work.
     pub fn new(
-        line: bowline_line::EventLogHandle,
+        line: bowline_event_log::EventLogHandle,
         config: Config,
         cursor_sources: Vec<CursorSource>,
     ) -> Self {

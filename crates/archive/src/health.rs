@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bowline_line::authorship::is_node_store;
+use bowline_event_log::authorship::is_node_store;
 use bowline_runtime::{CheckFinding, Fact, HealthCheck};
 use bowline_store::StoreError;
 use bowline_store::archive::{self, ArchivalPolicy, ArchivedStream};

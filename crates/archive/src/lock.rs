@@ -17,13 +17,13 @@ const LEASE_TTL: Duration = Duration::from_secs(12);
 type StreamLockCallback<'w, T> = Box<dyn FnOnce(Lease) -> BoxFuture<'w, Result<T, StoreError>> + Send + 'w>;
 
 pub(crate) struct StreamLocks {
-    line: bowline_line::EventLogHandle,
+    line: bowline_event_log::EventLogHandle,
     holder: Uuid,
     local: FairSemaphore<StreamId>,
 }
 
 impl StreamLocks {
-    pub(crate) fn new(line: bowline_line::EventLogHandle) -> Self {
+    pub(crate) fn new(line: bowline_event_log::EventLogHandle) -> Self {
         Self { line, holder: Uuid::new_v4(), local: FairSemaphore::per_key(1) }
     }
 

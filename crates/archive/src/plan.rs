@@ -3,7 +3,7 @@
 //! A stream's policy determines which events are due for archival. Missing commitments, lagging cursors
 //! and a chain's snapshots can delay them. The newest event always stays in the database.
 
-use bowline_line::authorship::is_node_store;
+use bowline_event_log::authorship::is_node_store;
 use bowline_store::archive::{self, ArchivalPolicy, ArchivedStream};
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EngineKind, StreamId, public_tenant, source_chain};

@@ -11,11 +11,11 @@ use anyhow::{Error, Result, ensure};
 use bowline_anchor::deploy::{AnchorDeploymentParams, deploy};
 use bowline_anchor::tables::{self, AnchorFilter, AnchorSendState};
 use bowline_anchor::{AnchorDependencies, AnchorService, AnchorWallet, Config};
+use bowline_event_log::{CommitRange, CommitmentService};
 use bowline_evm::EvmRpcClient;
-use bowline_line::{CommitRange, CommitmentService};
 use bowline_node::open_store;
 use bowline_runtime::{Clock, ShutdownSignal, SystemClock};
-use bowline_store::{CommitmentOrigin, LineStore};
+use bowline_store::{CommitmentOrigin, EventLogStore};
 use bowline_test_servers::{Anvil, CHAIN_ID, KEYS};
 use bowline_types::{Secret, StoreId, StreamId, TenantId};
 use clap::Args;
@@ -189,7 +189,7 @@ async fn deploy_contract(chain: &Anvil) -> Result<String> {
 /// Creates the run's streams and commitments. Each commitment covers one event.
 async fn create_commitments(
     settings: &BenchSettings,
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     run: &AnchorRunParameters,
 ) -> Result<Vec<StreamId>> {
     let signer = bodies::signer()?;
@@ -211,7 +211,7 @@ async fn create_commitments(
 }
 
 /// Returns the number of transactions that anchored the streams' commitments, and their total gas.
-async fn transactions_and_gas(store: &dyn LineStore, streams: &[StreamId]) -> Result<(u64, u64)> {
+async fn transactions_and_gas(store: &dyn EventLogStore, streams: &[StreamId]) -> Result<(u64, u64)> {
     let mut gas = std::collections::HashMap::new();
     for stream in streams {
         let filter = AnchorFilter { stream: *stream, after: 0, limit: 1_000_000 };

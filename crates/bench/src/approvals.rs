@@ -17,11 +17,11 @@ use bowline_approvals::{
     Action, ApprovalApiError, ApprovalService, ApprovalsProjection, Caller, FOLLOWER, Instance,
     NewApprovalInstance, NewPerson, approvals_stream,
 };
-use bowline_line::{EventLogDependencies, EventLogService};
+use bowline_event_log::{EventLogDependencies, EventLogService};
 use bowline_node::{Config, DataFolder, open_store};
 use bowline_projection::{Projector, ProjectorSettings as Pace};
 use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{Secret, TenantId};
 use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -67,7 +67,7 @@ pub(crate) struct Options {
 /// An organization with a workflow and its people.
 struct BenchOrganization {
     approval_service: ApprovalService,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     tenant_id: TenantId,
     workflow_id: Uuid,
     people: Vec<Caller>,
@@ -83,12 +83,12 @@ fn percentile(times: &Histogram<u64>, percent: f64) -> f64 {
 }
 
 impl BenchOrganization {
-    async fn open(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Result<Self> {
+    async fn open(store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> Result<Self> {
         let signer = bodies::signer()?;
         let key = signer.key.public().to_bytes();
         store.register_sequencer_key(signer.sequencer_id, key, clock.now()).await?;
         let dependencies = EventLogDependencies { store: Arc::clone(&store), signer, clock, payloads: None };
-        let (service, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+        let (service, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
         service.spawn(&TaskSupervisor::new(ShutdownSignal::new()));
         let approval_service = ApprovalService::new(
             line,
@@ -100,7 +100,7 @@ impl BenchOrganization {
 
     async fn with_new_organization(
         approval_service: ApprovalService,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
     ) -> Result<Self> {
         let tenant_id = TenantId::random();
         let mut organization =

@@ -124,7 +124,7 @@ pub(crate) async fn run(settings: &BenchSettings, options: Options) -> Result<()
     shown::print_line(&format!("cached RPC      {}", rate(cached)))?;
     shown::print_line(&format!("uncached RPC    {}", rate(uncached)))?;
     shown::print_line(&format!(
-        "the line        {line_per_sec:.0}/s, {concurrent_per_sec:.0}/s beside the network"
+        "the event log        {line_per_sec:.0}/s, {concurrent_per_sec:.0}/s beside the network"
     ))?;
     shown::print_line(&format!("{} readers   {}", options.subscribers, rate(reader_rate)))
 }
@@ -182,10 +182,10 @@ async fn measure_ingest_rate(url: &str, seconds: u64) -> Result<f64> {
     command.args(["ingest", "--url", url, "--api-key", API_KEY, "--output", "json", "--quiet"]);
     let output = command.args(["--seconds", &seconds.to_string()]).kill_on_drop(true).output().await?;
     if !output.status.success() {
-        bail!("the line can't be measured: {}", String::from_utf8_lossy(&output.stderr));
+        bail!("the event log can't be measured: {}", String::from_utf8_lossy(&output.stderr));
     }
     let results: Value = serde_json::from_slice(&output.stdout)?;
-    results["events_per_sec"].as_f64().context("the line's figures have no rate")
+    results["events_per_sec"].as_f64().context("the event log's figures have no rate")
 }
 
 /// Waits until the sidecar is connected to the Casper node, and returns its stream.

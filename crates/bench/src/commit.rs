@@ -10,10 +10,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bowline_line::{CommitRange, CommittedEventProof, EventLogDependencies, EventLogHandle, EventLogService};
+use bowline_event_log::{
+    CommitRange, CommittedEventProof, EventLogDependencies, EventLogHandle, EventLogService,
+};
 use bowline_node::{Config, open_store};
 use bowline_runtime::{Clock, SystemClock};
-use bowline_store::{ChangeKind, CommitmentOrigin, LineStore, PreparedBatch, VerifiedBatch};
+use bowline_store::{ChangeKind, CommitmentOrigin, EventLogStore, PreparedBatch, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::{
     Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash, sign_envelope,
@@ -121,7 +123,7 @@ pub(crate) async fn run(settings: &BenchSettings, options: Options) -> Result<()
 /// Appends `events` events to a stream in large batches.
 pub(crate) async fn fill(
     settings: &BenchSettings,
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     signer: &Arc<SequencerSigner>,
     stream: StreamId,
     events: u64,

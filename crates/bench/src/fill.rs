@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use bowline_line::own_key_id;
+use bowline_event_log::own_key_id;
 use bowline_node::{Config, DataFolder, open_store};
 use bowline_runtime::{Clock as _, SystemClock};
-use bowline_store::{AppendOutcome, ChangeKind, LineStore, PreparedBatch, VerifiedBatch};
+use bowline_store::{AppendOutcome, ChangeKind, EventLogStore, PreparedBatch, VerifiedBatch};
 use bowline_types::Secret;
 use bowline_ves::{Rejection, SequencerSigner, VerifiedEvent};
 use clap::Args;
@@ -97,7 +97,7 @@ pub(crate) async fn run(settings: &BenchSettings, options: Options) -> Result<()
 pub(crate) async fn sequencer(
     folder: &DataFolder,
     config: &Config,
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
 ) -> Result<Arc<SequencerSigner>> {
     let (sequencer_id, key) = folder.sequencer(&config.sequencer)?;
     let public_key = key.public().to_bytes();
@@ -137,7 +137,7 @@ fn sign(workload: IngestWorkload, events: u64) -> mpsc::Receiver<Result<Vec<Veri
 
 /// Assigns sequence numbers and receipts to the groups, which must be written in the returned order.
 fn prepare(
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     signer: Arc<SequencerSigner>,
     mut signed: mpsc::Receiver<Result<Vec<VerifiedEvent>, Rejection>>,
 ) -> mpsc::Receiver<Result<PreparedBatch, Rejection>> {

@@ -45,7 +45,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=2_000))]
     in_block: u64,
-    /// Also keep the line here, instead of in a scratch folder
+    /// Also keep the event log here, instead of in a scratch folder
     #[arg(long, value_name = "URL")]
     store_url: Option<String>,
 }
@@ -71,7 +71,7 @@ pub(crate) async fn run(settings: &BenchSettings, options: Options) -> Result<()
     }
     shown::print_line(&format!("endpoint alone  {:>9.0} logs/s  ({rpc_secs:.1} s)", rate(rpc_secs)))?;
     shown::print_line(&format!(
-        "on the line     {:>9.0} logs/s  ({index_secs:.1} s, {engine})",
+        "in the event log     {:>9.0} logs/s  ({index_secs:.1} s, {engine})",
         rate(index_secs)
     ))?;
     shown::print_line(&format!("ratio           {:>9.2}", rpc_secs / index_secs))?;
@@ -137,7 +137,7 @@ async fn index_all(
     tasks.join(Duration::from_secs(30)).await?;
     let engine = store.engine().name();
     store.close().await;
-    ensure!(head == logs, "{head} events are on the line instead of {logs}");
+    ensure!(head == logs, "{head} events are in the event log instead of {logs}");
     Ok((seconds, engine))
 }
 

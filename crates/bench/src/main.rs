@@ -113,7 +113,6 @@ mod tests {
 
     use super::*;
 
-
     #[test]
     fn cli_definition_is_consistent() {
         Cli::command().debug_assert();

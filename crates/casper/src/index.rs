@@ -57,7 +57,7 @@ impl Projection for CasperEventIndexer {
         Some(self.stream)
     }
 
-    async fn reset(&mut self, store: &dyn bowline_store::LineStore) -> Result<(), ProjectionError> {
+    async fn reset(&mut self, store: &dyn bowline_store::EventLogStore) -> Result<(), ProjectionError> {
         Ok(tables::reset::clear_indexes_without_cursor(store, FOLLOWER).await?)
     }
 

@@ -62,15 +62,15 @@ pub(crate) fn declare(nodes: &[CasperNodeConfig]) {
         Unit::Count,
         "The node's event stream: 1 connecting, 2 connected, 3 reconnecting, -2 incompatible"
     );
-    describe_counter!(BLOCKS_PROCESSED, Unit::Count, "Blocks that were written to the line");
+    describe_counter!(BLOCKS_PROCESSED, Unit::Count, "Blocks that were written to the event log");
     describe_gauge!(SUBSCRIBERS, Unit::Count, "Open readers of the event stream");
     describe_counter!(EMITTED, Unit::Count, "Events that were sent to readers of the event stream");
-    describe_counter!(EVENTS, Unit::Count, "Events that were written to the line");
-    describe_counter!(DUPLICATE_EVENTS, Unit::Count, "Events that were on the line already");
+    describe_counter!(EVENTS, Unit::Count, "Events that were written to the event log");
+    describe_counter!(DUPLICATE_EVENTS, Unit::Count, "Events that were in the event log already");
     describe_counter!(
         CONFLICTING_EVENTS,
         Unit::Count,
-        "Events of which the line has another text, from another node; the first one stays"
+        "Events of which the event log has another text, from another node; the first one stays"
     );
     describe_counter!(
         REJECTED_EVENTS,

@@ -30,7 +30,7 @@ pub(crate) const FINALITY_SIGNATURE: &str = "FinalitySignature";
 /// Reads the stored events of one Casper network.
 #[derive(Debug, Clone)]
 pub(crate) struct CasperEventReader {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) stream: StreamId,
     pub(crate) name: Arc<str>,
     pub(crate) silence: LastEventTimer,

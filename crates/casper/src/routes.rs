@@ -47,7 +47,7 @@ pub struct CasperStatus {
     /// The store of its stream.
     #[schema(value_type = String, format = "uuid")]
     pub store_id: bowline_types::StoreId,
-    /// Events on the line.
+    /// Events in the event log.
     pub events: u64,
     /// Seconds since the last event; null before the first one.
     pub last_event_secs: Option<i64>,
@@ -63,7 +63,7 @@ pub struct CasperStatus {
     pub nodes: Vec<CasperNodeStatus>,
 }
 
-/// Get the status of the network's nodes, its events on the line, and any missing block heights.
+/// Get the status of the network's nodes, its events in the event log, and any missing block heights.
 #[utoipa::path(get, path = "/api/v1/casper/status", operation_id = "casper_status", tag = "casper", responses(
     (status = 200, description = "The state of the network", body = CasperStatus),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: no network is configured")))]

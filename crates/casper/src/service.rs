@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bowline_line::EventLogHandle as Line;
+use bowline_event_log::EventLogHandle;
 use bowline_projection::{LeaderElection, LeaderTask};
 use bowline_runtime::{ShutdownSignal, async_trait};
 use bowline_store::{Lease, StoreError};
@@ -44,7 +44,7 @@ const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct CasperFollowerService {
     pub(crate) config: Arc<Config>,
     pub(crate) source: SourceName,
-    pub(crate) line: Line,
+    pub(crate) line: EventLogHandle,
     pub(crate) key: Arc<SecretKey>,
     pub(crate) client: Client,
     pub(crate) handle: NodeConnectionsHandle,

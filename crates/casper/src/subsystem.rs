@@ -79,7 +79,7 @@ impl Subsystem for CasperSubsystem {
     fn openapi_fragment(&self) -> Option<OpenApiFragment> {
         Some(
             OpenApiFragment::embedded(NAME, include_str!("../openapi.json"))
-                .with_tag(NAME, "A Casper network's events on the line."),
+                .with_tag(NAME, "A Casper network's events in the event log."),
         )
     }
 

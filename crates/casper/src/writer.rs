@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bowline_line::{AppendError, EventLogHandle as Line, own_key_id};
+use bowline_event_log::{AppendError, EventLogHandle, own_key_id};
 use bowline_runtime::compute;
 use bowline_store::{AppendOutcome, ChangeKind, ReadQuery, StoreError, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StreamId, source_agent, source_stream};
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Writes events to the network's stream.
 pub(crate) struct CasperEventWriter<'s> {
-    line: &'s Line,
+    line: &'s EventLogHandle,
     network: &'s str,
     key: Arc<SecretKey>,
     stream: StreamId,

@@ -131,7 +131,7 @@ pub trait ContractChainFinality: fmt::Debug + Send + Sync {
 
 impl AutomationRegistry {
     /// An empty registry.
-    pub fn new(line: bowline_line::EventLogHandle) -> Self {
+    pub fn new(line: bowline_event_log::EventLogHandle) -> Self {
         Self { journal: CausationJournal::new(line), ports: PortRegistry::default(), entries: Arc::default() }
     }
 

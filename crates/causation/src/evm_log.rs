@@ -3,7 +3,7 @@
 //! A log's content can change when its transaction is mined again. That is a new event, which starts new approvals and
 //! messages. Their payments are listed under the log's position, so that only one version of the log is paid.
 
-use bowline_store::{LineStore, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{EventLogStore, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId, public_tenant};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -40,7 +40,7 @@ impl EvmLog {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn position(&self, store: &dyn LineStore, event: &StoredEvent) -> Result<Uuid, StoreError> {
+    pub async fn position(&self, store: &dyn EventLogStore, event: &StoredEvent) -> Result<Uuid, StoreError> {
         // A transaction's logs are adjacent in the stream, unless some were found late.
         let stream = event.envelope.stream;
         let event_type = &event.envelope.event_type;

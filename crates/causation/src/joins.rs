@@ -4,7 +4,7 @@
 //! hashes. Joins are listed separately from [`CausationJournal::effects`], so an erasure never follows one. The cause
 //! exists before the event, so no cycle can form.
 
-use bowline_line::authorship::check_unreserved;
+use bowline_event_log::authorship::check_unreserved;
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, TenantId, public_tenant};
 use bowline_ves::{Envelope, Hash, event_signing_hash};

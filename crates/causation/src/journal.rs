@@ -3,8 +3,8 @@
 //! They are signed with the sequencer's key, so a verifier that trusts the node's receipts needs no further key. The journal
 //! lists effects under their cause's ID as the entity, either directly or through a pointer, and therefore needs no table.
 
-use bowline_line::authorship::is_node_event;
-use bowline_line::{AppendedEvent, EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
+use bowline_event_log::authorship::is_node_event;
+use bowline_event_log::{AppendedEvent, EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
 use bowline_store::{AppendOutcome, EntityFilter, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, parse_foreign};
 use bowline_ves::{Draft, Envelope, Rejection, check_stored_hashes, event_signing_hash, sign_envelope};

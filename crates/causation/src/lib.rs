@@ -26,7 +26,7 @@ pub use automation::{
     AgentSubscription, AgentSubscriptionService, AutomationRegistry, ContractChainFinality, DeliveryIndex,
     DeliveryStatus, RegistryGuard,
 };
-pub use bowline_line::AppendedEvent;
+pub use bowline_event_log::AppendedEvent;
 pub use bowline_records::{CausedBy, EventRef, Initiator, Link, call, is_bookkeeping, names};
 pub use eraser::ErasedPayloadCopyRemover;
 pub use evm_log::EvmLog;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 pub use bowline_records::restore::{FILE_PREFIX, RestoreRecord, Survivor, VERSION};
-use bowline_store::{LineStore, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{EventLogStore, ReadQuery, StoreError, StoredEvent};
 use bowline_types::TenantId;
 use serde_json::value::RawValue;
 
@@ -19,7 +19,7 @@ const PAGE_RECORDS: usize = 16;
 /// # Errors
 /// The store failed, or a record is damaged.
 pub async fn find(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     tenant_id: TenantId,
     mut is_wanted: impl FnMut(&RestoreRecord) -> bool + Send,
 ) -> Result<Vec<Box<RawValue>>, StoreError> {
@@ -44,7 +44,7 @@ pub async fn find(
 /// # Errors
 /// See [`find`].
 pub async fn relevant_records(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     events: &[StoredEvent],
 ) -> Result<Vec<Box<RawValue>>, StoreError> {
     let mut found = Vec::new();

@@ -8,7 +8,7 @@ use crate::tables::CensusTotals;
 
 /// The subsystem's health checks.
 pub(crate) const CHECKS: &[HealthCheck<Fact<CensusTotals>>] =
-    &[HealthCheck { name: "census", about: "event type counts match the line", evaluate: census }];
+    &[HealthCheck { name: "census", about: "event type counts match the event log", evaluate: census }];
 
 fn census(facts: &Fact<CensusTotals>) -> CheckFinding {
     let CensusTotals { counted, projected } = match facts {

@@ -20,7 +20,7 @@ use crate::tables::{self, EventTypeCount};
 /// The state of these routes.
 #[derive(Debug, Clone)]
 pub(crate) struct CensusRoutes {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     /// Whether events are counted.
     pub(crate) is_enabled: bool,
 }

@@ -13,7 +13,7 @@ use bowline_subsystem::AuditFault;
 use bowline_types::{AgentId, SourceName, StreamId, source_agent};
 use bowline_ves::Hash;
 
-use crate::line::{AssembledChainItem, BlockAssembler, ChainOrigin, ends_block};
+use crate::block_log::{AssembledChainItem, BlockAssembler, ChainOrigin, ends_block};
 use crate::model::{Height, SignedHeader};
 
 /// The prefix of a chain's source name.

@@ -180,7 +180,7 @@ fn remedy(cause: &str) -> &'static str {
         }
         "store" => "diagnose the store with `bowline doctor`; the chain resumes once the store responds",
         "state" => {
-            "stop the node, move chain/state.redb out of the data folder and restart; the state is rebuilt from the line"
+            "stop the node, move chain/state.redb out of the data folder and restart; the state is rebuilt from the event log"
         }
         "execution" => {
             "restart the node; if it happens again, `bowline chain status` lists the transactions that were set aside"

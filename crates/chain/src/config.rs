@@ -80,7 +80,7 @@ pub struct Config {
     pub block_gas_max: u64,
     /// Seconds after which an idle chain produces an empty block, so that it can be distinguished from a stalled chain.
     pub heartbeat_secs: u64,
-    /// Whether contract events are also appended to the line, for triggers and exports. Receipts always include them.
+    /// Whether contract events are also appended to the event log, for triggers and exports. Receipts always include them.
     pub events_on_line: bool,
     /// Whether to accept unsigned transactions in Accumen's format. For development only; cannot be changed after the first block.
     pub unsigned: bool,

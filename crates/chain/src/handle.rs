@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bowline_runtime::{Clock, OpaqueArc, compute};
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_ves::SecretKey;
 use tokio::sync::watch;
 use tokio::task::JoinError;
@@ -23,11 +23,11 @@ pub use self::status::{
     ChainStall, ChainStatus, ChainTotals, FaultedTransaction, LastBlockSummary, PeerStatus, StallCause,
 };
 use crate::block_clock::BlockClock;
+use crate::block_log::{BlockLogError, ChainLedger, FIRST_EPOCH, LedgerError};
 use crate::config::{ChainNodeMode, ChainRules, Config};
 use crate::execution::BlockContext;
 use crate::execution::{AccountState, ChainExecutor, ExecutionFault, account, check_namespace_access};
 use crate::failover::{FinalityTracker, SharedTransactionPool, StandbyCoordinator};
-use crate::line::{BlockLogError, ChainLedger, FIRST_EPOCH, LedgerError};
 use crate::model::{
     Account, Block, ChainCode, ChainId, Failure, Height, SignedTransaction, Transaction, TransactionAction,
     TxId,
@@ -50,7 +50,7 @@ pub(crate) struct SharedChainState {
     pub(crate) config: Config,
     /// Signs blocks and their events in the event log.
     pub(crate) key: Arc<SecretKey>,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) ledger: Arc<ChainLedger>,
     pub(crate) executor: OpaqueArc<Arc<ChainExecutor>>,
@@ -420,8 +420,8 @@ impl SharedChainState {
             | LedgerError::Ahead { .. }
             | LedgerError::Elsewhere(_)
             | LedgerError::NoWayBack(_) => return self.progress.stop(&error.to_string()),
-            LedgerError::Line(BlockLogError::Store(StoreError::Full(_))) => StallCause::StoreFull,
-            LedgerError::Line(_) => StallCause::Store,
+            LedgerError::BlockLog(BlockLogError::Store(StoreError::Full(_))) => StallCause::StoreFull,
+            LedgerError::BlockLog(_) => StallCause::Store,
             LedgerError::State(_) | LedgerError::Fault(ExecutionFault::State(_)) => StallCause::State,
             LedgerError::Fault(_) | LedgerError::Broken(_) => StallCause::Execution,
         };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_line::EventLogHandle as LineHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_projection::LeaderElection;
 use bowline_runtime::{OpaqueArc, ShutdownSignal, compute};
 use bowline_types::ParseSourceError;
@@ -18,12 +18,12 @@ use tokio::task::JoinError;
 use uuid::Uuid;
 
 use crate::block_clock::BlockClock;
+use crate::block_log::{BlockLog, BlockLogError, BlockReplayer, ChainLedger, FIRST_EPOCH, SequencerHandover};
 use crate::config::{ChainNodeMode, Config};
 use crate::execution::{ABI, ChainExecutor, ExecutionFault, ExecutionSettings, instances_max};
 use crate::failover::{self, FinalityTracker, SharedTransactionPool, StandbyCoordinator};
 use crate::follower::FollowerTask;
 use crate::handle::{ChainHandle, ChainNodeRole, ChainProgress, SharedChainState};
-use crate::line::{BlockLog, BlockLogError, BlockReplayer, ChainLedger, FIRST_EPOCH, SequencerHandover};
 use crate::model::limits::TRANSACTION_BYTES_MAX;
 use crate::model::{Account, ChainId, Height};
 use crate::pool::{PoolError, PoolSettings, TransactionPool};
@@ -48,7 +48,7 @@ const SLOW_TIME_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub struct ChainNodeDependencies {
     /// The event log.
-    pub line: LineHandle,
+    pub line: EventLogHandle,
     /// The key from `chain.key`. It signs blocks and their events, and its account receives the fees.
     pub key: Arc<SecretKey>,
     /// The chain's folder. It belongs to one process.
@@ -78,7 +78,7 @@ pub enum ChainNodeBuildError {
     Execution(#[from] ExecutionFault),
     /// An error from the event log.
     #[error(transparent)]
-    Line(#[from] BlockLogError),
+    BlockLog(#[from] BlockLogError),
     /// The HTTP client for other nodes can't be created.
     #[error("cannot create an HTTP client: {0}")]
     Client(#[from] reqwest::Error),

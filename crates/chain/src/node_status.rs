@@ -306,7 +306,7 @@ pub struct ChainStatusOverview {
     pub problem: Option<String>,
     /// Seconds since the last block.
     pub last_block_age_secs: u64,
-    /// The tenant of the chain's stream on the line.
+    /// The tenant of the chain's stream in the event log.
     #[schema(value_type = String, format = "uuid")]
     pub tenant_id: bowline_types::TenantId,
     /// The store of that stream.

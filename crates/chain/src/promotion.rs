@@ -15,9 +15,9 @@ use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use crate::block_log::{BlockLogError, ChainLogTip, LedgerError, SequencerHandover};
 use crate::config::ChainNodeMode;
 use crate::handle::{ChainHandle, ChainNodeRole, SharedChainState};
-use crate::line::{BlockLogError, ChainLogTip, LedgerError, SequencerHandover};
 use crate::model::{Account, ChainId, Height, SignedHeader, SignedTransaction, Writer};
 use crate::sync::{ChainPeerClient, PeerError, PeerHead, SyncFrameKind};
 

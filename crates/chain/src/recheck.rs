@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bowline_runtime::{OpaqueArc, compute};
 use tokio::task::JoinError;
 
+use crate::block_log::{BlockDivergence, BlockReplayer, ReplayError};
 use crate::config::{Config, ExecutionConfig, WasmConfig};
 use crate::execution::ExecutionFault;
 use crate::follower::check_successor;
-use crate::line::{BlockDivergence, BlockReplayer, ReplayError};
 use crate::model::{Account, Block, ChainId, DecodeError, Height, SignedHeader, first_invalid_signature};
 use crate::node::{ChainNodeBuildError, open};
 use crate::state::{BlockLogPosition, SnapshotError, SnapshotManifest, StateError, StateSnapshotStore};

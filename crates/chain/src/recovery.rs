@@ -5,12 +5,12 @@
 //! operator abandons those blocks. The producer fetches them.
 
 use bowline_store::continuity::epochs;
-use bowline_store::{LineStore, StoreError, shared_records};
+use bowline_store::{EventLogStore, StoreError, shared_records};
 use uuid::Uuid;
 
+use crate::block_log::{BlockLogError, LedgerError};
 use crate::config::Config;
 use crate::handle::SharedChainState;
-use crate::line::{BlockLogError, LedgerError};
 use crate::model::{ChainId, SignedHeader};
 use crate::sync::{ChainPeerClient, PeerHead};
 
@@ -24,7 +24,7 @@ const ABANDON_BLOCKS_HINT: &str = "to abandon those blocks, run `bowline chain p
 /// The store's latest data loss, unless the chain has continued since. `last` is the chain's last block, if
 /// known.
 pub(crate) async fn unresolved_data_loss(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     chain: &ChainId,
     last: Option<&SignedHeader>,
 ) -> Result<Option<Uuid>, StoreError> {
@@ -41,7 +41,7 @@ pub(crate) async fn unresolved_data_loss(
 
 /// The follower on this machine as an additional peer, if it may have blocks that the store has lost.
 pub(crate) async fn local_follower(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     chain: &ChainId,
     config: &Config,
 ) -> Result<Option<String>, StoreError> {

@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 pub use crate::accounts::{DeploymentChange, DeploymentSimulation};
-pub use crate::chapters::{TransactionLifecycle, TransactionStage};
 use crate::config::ChainNodeMode;
+pub use crate::explain::{TransactionLifecycle, TransactionStage};
 pub use crate::feed::ChainStreamMessage;
 use crate::model::{Account, Address, Height, SignedHeader, TxId};
 pub use crate::node_status::ChainStatusOverview;

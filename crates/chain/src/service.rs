@@ -10,15 +10,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use bowline_line::EventLogHandle as Line;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::{Clock, ErrorReasonCode, ShutdownSignal, TaskError, TaskSupervisor, compute};
 use bowline_ves::SecretKey;
 
+use crate::block_log::BlockLogError;
 use crate::bridge::{Bridge, BridgeError};
 use crate::config::{ChainNodeMode, Config};
 use crate::feed::ReceiptChunkCache;
 use crate::handle::ChainHandle;
-use crate::line::BlockLogError;
 use crate::metrics;
 use crate::model::{Account, ChainCode, Height, TransactionAction, TxId};
 use crate::node::{ChainNode, ChainNodeBuildError, ChainNodeDependencies};
@@ -280,7 +280,7 @@ impl Chain {
     }
 
     async fn sign_and_submit(&self, action: TransactionAction) -> Result<TxId, ChainRpcError> {
-        let _turn = self.own_nonce_lock.lock().await;
+        let _guard = self.own_nonce_lock.lock().await;
         self.handle.sign_and_submit(action, self.config.execution.gas_limit).await.map_err(own_account_error)
     }
 
@@ -289,7 +289,7 @@ impl Chain {
     /// # Errors
     /// The faucet is disabled or empty.
     pub(crate) async fn faucet(&self, to: Account) -> Result<TxId, ChainRpcError> {
-        let _turn = self.own_nonce_lock.lock().await;
+        let _guard = self.own_nonce_lock.lock().await;
         self.handle.faucet(to).await.map_err(|refused| match self.config.faucet {
             0 => ChainRpcError::from(refused).with_reason(ErrorReasonCode::NoFaucet),
             _ => refused.into(),
@@ -390,7 +390,7 @@ impl ChainService {
     /// See [`ChainNodeBuildError`] and [`BridgeError`].
     pub(crate) async fn build(
         config: Config,
-        line: &Line,
+        line: &EventLogHandle,
         key: SecretKey,
         dir: PathBuf,
     ) -> Result<Self, ChainServiceError> {

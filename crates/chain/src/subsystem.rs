@@ -23,9 +23,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::accounts::OrganizationAccounts;
 use crate::bridge::BridgeFailedWorkSource;
-use crate::chapters::ChainEventExplainer;
 use crate::checks::CHECKS;
 use crate::config::Config;
+use crate::explain::ChainEventExplainer;
 use crate::listeners::ChainListeners;
 use crate::metrics::METRICS_READ;
 use crate::rebuild::STATE;

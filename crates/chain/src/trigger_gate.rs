@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bowline_causation::{AutomationRegistry, ContractChainFinality};
 use bowline_runtime::async_trait;
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 
 use crate::tables::ChainTables;
 use crate::{ChainId, Config};
 
 #[derive(Debug)]
 struct DatabaseFinalityReader {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     chain: ChainId,
 }
 

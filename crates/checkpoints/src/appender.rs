@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use bowline_line::authorship::is_node_store;
-use bowline_line::{CommitError, CommitRange};
+use bowline_event_log::authorship::is_node_store;
+use bowline_event_log::{CommitError, CommitRange};
 use bowline_projection::LeaderTask;
 use bowline_runtime::async_trait;
 use bowline_store::continuity::ContinuityEpoch;

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use bowline_line::authorship::is_node_store;
+use bowline_event_log::authorship::is_node_store;
 use bowline_runtime::{CheckFinding, Fact, HealthCheck, async_trait};
 use bowline_store::StoreError;
 use bowline_subsystem::FactSource;

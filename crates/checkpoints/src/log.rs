@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use bowline_line::{CheckpointError, CheckpointKind, CheckpointLog};
+use bowline_event_log::{CheckpointError, CheckpointKind, CheckpointLog};
 use bowline_runtime::{RotatingKey, async_trait};
 use bowline_store::{CommitmentChainQuery, CommitmentRecord, StoreError};
 use bowline_tlog::{Evidence, Inclusion, Query, SignedCheckpoint, Statement};
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The log of the configured origin.
 pub(crate) struct CheckpointLogService {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) config: Config,
     pub(crate) origin: String,
     pub(crate) tables: CheckpointLogTables,
@@ -57,7 +57,7 @@ impl std::fmt::Debug for CheckpointLogService {
 impl CheckpointLogService {
     /// Returns `None` if no origin is configured. `folder` must be one that restores never replace.
     pub(crate) fn new(
-        line: &bowline_line::EventLogHandle,
+        line: &bowline_event_log::EventLogHandle,
         config: &Config,
         secrets_key: RotatingKey,
         rotated_keys: RotatedSecretsKeys,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use bowline_event_log::CheckpointLog;
 use bowline_http::openapi::OpenApiFragment;
-use bowline_line::CheckpointLog;
 use bowline_projection::LeaderElection;
 use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait, parse_secrets_key};
 use bowline_store::continuity::CarryOverTable;

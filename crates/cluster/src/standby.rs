@@ -69,7 +69,10 @@ pub async fn call_direct(
         source: member.bind.ip(),
         address: address.clone(),
         storage_level: STORAGE_LEVEL,
-        hello: HandshakeHello { to: Some(node.to_owned()), ..HandshakeHello::anonymous(ConnectionLane::Direct) },
+        hello: HandshakeHello {
+            to: Some(node.to_owned()),
+            ..HandshakeHello::anonymous(ConnectionLane::Direct)
+        },
     };
     let connection = Box::pin(PeerConnection::open(dial, CancellationToken::new())).await?;
     let request = ClusterRequest::Call { service: service.to_owned(), body: request };

@@ -141,9 +141,7 @@ async fn call(context: &CommandContext, options: CallOptions) -> CommandResult {
     let request = Call::post(&["api", "v1", "actions", &target.name, "calls"], &body)?;
     calls::send_wait_and_print(context, target.organization, request, wait).await.map_err(|failure| {
         match failure.exit {
-            CommandExitCode::Unreachable => {
-                failure.with_hint("repeat the command with the same --key")
-            }
+            CommandExitCode::Unreachable => failure.with_hint("repeat the command with the same --key"),
             _ => failure,
         }
     })

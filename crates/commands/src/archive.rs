@@ -430,5 +430,6 @@ fn parse_size(text: &str) -> Result<u64, String> {
     // A bare number would count as bytes, and archive almost everything.
     let has_unit = text.ends_with(['b', 'B']);
     let size = text.parse::<ByteSize>().ok().filter(|size| has_unit && size.as_u64() < u64::MAX);
-    size.map(|size| size.as_u64()).ok_or_else(|| "expected a number with a unit, such as 10GB or 500MiB".to_owned())
+    size.map(|size| size.as_u64())
+        .ok_or_else(|| "expected a number with a unit, such as 10GB or 500MiB".to_owned())
 }

@@ -18,16 +18,16 @@ use bowline_terminal::response::to_plain_text;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::line::tail::{self, EventArgs};
+use crate::event_log::tail::{self, EventArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Command {
-    /// Show the network's nodes, its blocks on the line, and the missing ones
+    /// Show the network's nodes, its blocks in the event log, and the missing ones
     Status,
     /// List the nodes and the state of their event streams
     Nodes,
-    /// List blocks that are missing from the line or may be incomplete
+    /// List blocks that are missing from the event log or may be incomplete
     Gaps,
     /// Request missing blocks from the nodes now, ahead of schedule
     Backfill,

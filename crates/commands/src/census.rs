@@ -15,7 +15,7 @@ const CENSUS_PATH: [&str; 3] = ["api", "v1", "census"];
 pub(crate) enum Command {
     /// Show a stream's event count by type
     List(ListOptions),
-    /// Recount all events from the beginning of the line
+    /// Recount all events from the beginning of the event log
     Rebuild,
 }
 

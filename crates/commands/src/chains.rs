@@ -22,7 +22,7 @@ pub(crate) enum Command {
     /// Show the progress of the indexed chains
     #[command(subcommand)]
     Indexer(indexer::Command),
-    /// Compare the line with the chains again
+    /// Compare the event log with the chains again
     #[command(subcommand)]
     Chains(rescan::Command),
 }

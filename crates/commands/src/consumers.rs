@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::line::events::payload_text;
+use crate::event_log::events::payload_text;
 
 const PATH: [&str; 3] = ["api", "v1", "consumers"];
 

@@ -34,12 +34,12 @@ mod checkpoints;
 #[cfg(feature = "consumers")]
 mod consumers;
 mod dead_letters;
+pub mod event_log;
 #[cfg(feature = "triggers")]
 mod inbound;
 #[cfg(feature = "triggers")]
 mod init;
 mod keys;
-pub mod line;
 pub mod operate;
 mod scheduler;
 mod schemas;
@@ -64,7 +64,7 @@ pub enum Command {
     #[command(flatten)]
     Operate(operate::Command),
     #[command(flatten)]
-    Line(line::Command),
+    EventLog(event_log::Command),
     /// Create or update actions, MCP servers, triggers, workflows, agents and other resources from one file.
     Apply(apply::Options),
     /// Write a working project with an approved refund
@@ -156,7 +156,7 @@ pub enum Command {
 pub fn run(context: &CommandContext, command: Command) -> CommandResult {
     match command {
         Command::Operate(command) => operate::run(context, command),
-        Command::Line(command) => line::run(context, command),
+        Command::EventLog(command) => event_log::run(context, command),
         #[cfg(feature = "triggers")]
         Command::Init(options) => block_on(init::run(context, options)),
         #[cfg(feature = "triggers")]

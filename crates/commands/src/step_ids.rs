@@ -8,7 +8,7 @@ use bowline_terminal::exit::{CommandError, CommandExitCode};
 use bowline_terminal::short_id::IdArg;
 use bowline_types::TenantId;
 
-use crate::line::explain::{EventRef, resolve_full_id_in_any_stream};
+use crate::event_log::explain::{EventRef, resolve_full_id_in_any_stream};
 
 /// Returns the full ID of a step, or `None` if `--curl` only printed the lookup.
 pub(crate) async fn resolve(

@@ -17,7 +17,7 @@ use bowline_types::TenantId;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::line::story::{self, add_organization_header};
+use crate::event_log::story::{self, add_organization_header};
 use crate::step_ids;
 
 /// The longest wait of a single long-poll request, in seconds.

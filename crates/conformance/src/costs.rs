@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_store::tables::sqlite::StatementError;
 use rusqlite::trace::{TraceEvent, TraceEventCodes};
 use rusqlite::{Connection, StatementStatus};
@@ -88,7 +88,7 @@ impl TestDatabase {
     pub async fn assert_bounded_reads<F: Future<Output = ()>>(
         &self,
         call: &str,
-        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+        make: impl FnOnce(Arc<dyn EventLogStore>) -> F,
     ) {
         match self.engine() {
             TestEngine::Sqlite => self.assert_few_vm_steps(call, make).await,
@@ -99,7 +99,7 @@ impl TestDatabase {
     async fn assert_few_vm_steps<F: Future<Output = ()>>(
         &self,
         call: &str,
-        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+        make: impl FnOnce(Arc<dyn EventLogStore>) -> F,
     ) {
         let _watching = PROFILING_LOCK.lock().await;
         let store = self.open().await;
@@ -123,7 +123,7 @@ impl TestDatabase {
     async fn assert_few_rows_read<F: Future<Output = ()>>(
         &self,
         call: &str,
-        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+        make: impl FnOnce(Arc<dyn EventLogStore>) -> F,
     ) {
         let mut connection = self.connect().await;
         let before = rows_read(&mut connection).await;

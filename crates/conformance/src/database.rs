@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_store::{
-    AppliedMigration, DatabaseSchema, LineStore, PostgresConfig, PostgresSnapshot, PostgresStore,
+    AppliedMigration, DatabaseSchema, EventLogStore, PostgresConfig, PostgresSnapshot, PostgresStore,
     SqliteConfig, SqliteSnapshot, SqliteStore, StoreError, StoreSnapshot,
 };
 use sqlx::{Connection, PgConnection};
@@ -177,7 +177,7 @@ impl TestDatabase {
     }
 
     /// Opens the store.
-    pub async fn open(&self) -> Arc<dyn LineStore> {
+    pub async fn open(&self) -> Arc<dyn EventLogStore> {
         self.try_open(true).await.unwrap().0
     }
 
@@ -185,7 +185,7 @@ impl TestDatabase {
     pub async fn try_open(
         &self,
         migrate: bool,
-    ) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreError> {
+    ) -> Result<(Arc<dyn EventLogStore>, Vec<AppliedMigration>), StoreError> {
         match &self.location {
             TestDatabaseLocation::Folder(_) => {
                 let opened = SqliteStore::open(SqliteConfig { migrate, ..self.sqlite_config() }).await?;
@@ -201,7 +201,7 @@ impl TestDatabase {
 
     /// Opens two handles to the store. They act as two processes on PostgreSQL, and as two tasks of one
     /// process on SQLite.
-    pub async fn open_two(&self) -> [Arc<dyn LineStore>; 2] {
+    pub async fn open_two(&self) -> [Arc<dyn EventLogStore>; 2] {
         let first = self.open().await;
         let second = match &self.location {
             TestDatabaseLocation::Folder(_) => Arc::clone(&first),

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{AppendOutcome, AppendReport, LineStore, ReadQuery, StoredEvent, VerifiedBatch};
+use bowline_store::{AppendOutcome, AppendReport, EventLogStore, ReadQuery, StoredEvent, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{
     Draft, EncryptedPayload, Hash, Payload, Receipt, SecretKey, SequencerSigner, Signature, VerifiedEvent,
@@ -94,13 +94,13 @@ pub fn freshly_verified(events: Vec<VerifiedEvent>) -> VerifiedBatch {
 }
 
 /// Appends a batch. Panics if the store rejects it.
-pub async fn append(store: &Arc<dyn LineStore>, batch: Vec<VerifiedEvent>) -> AppendReport {
+pub async fn append(store: &Arc<dyn EventLogStore>, batch: Vec<VerifiedEvent>) -> AppendReport {
     append_at(store, batch, at(0)).await
 }
 
 /// Appends a batch at a given time.
 pub async fn append_at(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     batch: Vec<VerifiedEvent>,
     now: Timestamp,
 ) -> AppendReport {
@@ -108,7 +108,11 @@ pub async fn append_at(
 }
 
 /// Appends `count` new events to a stream, and returns their receipts.
-pub async fn append_new_events(store: &Arc<dyn LineStore>, stream: StreamId, count: usize) -> Vec<Receipt> {
+pub async fn append_new_events(
+    store: &Arc<dyn EventLogStore>,
+    stream: StreamId,
+    count: usize,
+) -> Vec<Receipt> {
     receipts(&append(store, new_events(stream, count)).await)
 }
 
@@ -132,7 +136,7 @@ pub fn receipts(report: &AppendReport) -> Vec<Receipt> {
 }
 
 /// Reads all events of a stream page by page, and asserts that their sequence numbers are consecutive from 1.
-pub async fn read_whole_stream(store: &Arc<dyn LineStore>, stream: StreamId) -> Vec<StoredEvent> {
+pub async fn read_whole_stream(store: &Arc<dyn EventLogStore>, stream: StreamId) -> Vec<StoredEvent> {
     let events = read_all_pages(store, ReadQuery::from(stream, 1, 100)).await;
     let numbers: Vec<u64> = events.iter().map(|e| e.receipt.sequence_number).collect();
     assert_eq!(numbers, (1..=numbers.len() as u64).collect::<Vec<_>>());
@@ -140,7 +144,7 @@ pub async fn read_whole_stream(store: &Arc<dyn LineStore>, stream: StreamId) -> 
 }
 
 /// Reads all pages of a query, and asserts that only the last page can be empty.
-pub async fn read_all_pages(store: &Arc<dyn LineStore>, mut query: ReadQuery) -> Vec<StoredEvent> {
+pub async fn read_all_pages(store: &Arc<dyn EventLogStore>, mut query: ReadQuery) -> Vec<StoredEvent> {
     let mut events = Vec::new();
     loop {
         let page = store.read(query.clone()).await.unwrap();

@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use bowline_store::{DatabaseSchema, LineStore as _, PostgresConfig, PostgresStore};
+use bowline_store::{DatabaseSchema, EventLogStore as _, PostgresConfig, PostgresStore};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use uuid::Uuid;
 

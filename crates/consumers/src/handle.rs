@@ -7,7 +7,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, OnceLock};
 
 use bowline_runtime::{Clock, ShutdownSignal};
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_types::{StreamId, TenantId, Timestamp};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -43,7 +43,7 @@ pub struct ConsumerService(Arc<ConsumerServiceInner>);
 
 #[derive(Debug)]
 struct ConsumerServiceInner {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     config: Config,
     stopping: ShutdownSignal,
@@ -54,7 +54,7 @@ impl ConsumerService {
     /// Creates a handle for the consumers in `store`. Waiting readers receive a response immediately when
     /// `stopping` begins.
     pub fn new(
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
         config: Config,
         stopping: ShutdownSignal,
@@ -245,7 +245,7 @@ impl ConsumerService {
         }
     }
 
-    pub(crate) fn store(&self) -> &Arc<dyn LineStore> {
+    pub(crate) fn store(&self) -> &Arc<dyn EventLogStore> {
         &self.0.store
     }
 

@@ -13,10 +13,10 @@
 extern crate bowline_route_macros as utoipa;
 
 mod audit;
-mod chapters;
 mod checks;
 mod config;
 mod error;
+mod explain;
 mod handle;
 mod metrics;
 pub mod responses;

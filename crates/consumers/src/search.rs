@@ -207,14 +207,14 @@ impl BatchSearch {
     async fn skip_filtered_events(&mut self) -> Result<(), StoreError> {
         let ConsumerRecord { key, created_at, acknowledged, .. } = &self.record;
         if self.skipped_through > *acknowledged {
-            let passage = CursorSkip {
+            let skip = CursorSkip {
                 key: key.clone(),
                 created_at: *created_at,
                 from: *acknowledged,
                 to: self.skipped_through,
                 now: self.consumers.now(),
             };
-            tables::skip_filtered_events(&self.consumers.store().engine(), passage).await?;
+            tables::skip_filtered_events(&self.consumers.store().engine(), skip).await?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bowline_runtime::{Clock, async_trait};
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_subsystem::StoreMetricsCollector;
 use bowline_types::Timestamp;
 use metrics::gauge;
@@ -14,7 +14,7 @@ use crate::tables;
 /// Reads the consumer metrics from the store.
 #[derive(Debug)]
 pub(crate) struct ConsumerStoreMetrics {
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 

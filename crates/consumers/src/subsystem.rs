@@ -14,8 +14,8 @@ use bowline_subsystem::{
 };
 use bowline_types::{StreamId, Timestamp};
 
-use crate::chapters::ConsumerLifecycleSource;
 use crate::checks::{CHECKS, CONSUMERS_EXAMINED_MAX, STALLED_AFTER_SECS, StalledConsumers};
+use crate::explain::ConsumerLifecycleSource;
 use crate::routes::{ConsumerRoutes, routes};
 use crate::store_metrics::ConsumerStoreMetrics;
 use crate::{Config, ConsumerService, audit, tables};
@@ -93,12 +93,12 @@ impl Subsystem for ConsumerSubsystem {
         let clock = Arc::clone(&line.clock);
         let stopping = ShutdownSignal::new();
         let store_metrics = ConsumerStoreMetrics { store: Arc::clone(&store), clock: Arc::clone(&clock) };
-        let chapters = ConsumerLifecycleSource { store: Arc::clone(&store) };
+        let lifecycle_source = ConsumerLifecycleSource { store: Arc::clone(&store) };
         let consumers = ConsumerService::new(store, clock, self.config.clone(), stopping.clone());
         let state = ConsumerRoutes { consumers, line, waiting: LongPollLimit::new(self.config.waiting_max) };
         Ok(BuiltSubsystem {
             routes: Some(Router::from(routes()).with_state(state)),
-            lifecycle_sources: vec![Arc::new(chapters)],
+            lifecycle_sources: vec![Arc::new(lifecycle_source)],
             store_metrics: vec![Arc::new(store_metrics)],
             start: Box::new(move |tasks| {
                 let stops = tasks.followers.shutdown().clone();

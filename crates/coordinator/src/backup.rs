@@ -93,7 +93,7 @@ impl CoordinatorMember {
     pub(crate) async fn begin_database_copies(&self) -> HashMap<String, Uuid> {
         let mut peers = self.cluster.peers();
         peers.retain(|node| self.unshared_store().is_some() && self.cluster.is_reachable(node));
-        self.call_peers(peers, &CoordinatorRequest::BeginLineCopy).await.0.into_iter().collect()
+        self.call_peers(peers, &CoordinatorRequest::BeginEventLogCopy).await.0.into_iter().collect()
     }
 
     pub(crate) async fn begin_database_copy(self: &Arc<Self>) -> Result<Uuid> {
@@ -131,7 +131,10 @@ impl CoordinatorMember {
             );
         }
         let id: Uuid = self
-            .call_peer(node, &ticket.map_or(CoordinatorRequest::CopyLine, CoordinatorRequest::FinishLineCopy))
+            .call_peer(
+                node,
+                &ticket.map_or(CoordinatorRequest::CopyEventLog, CoordinatorRequest::FinishEventLogCopy),
+            )
             .await?;
         let mut file = tokio::fs::File::create(to).await?;
         let mut offset = 0;

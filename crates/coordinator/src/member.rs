@@ -60,7 +60,7 @@ pub(crate) struct CoordinatorMember {
     pub(crate) config: Config,
     pub(crate) data: PathBuf,
     pub(crate) dependencies: CoordinatorDependencies,
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) metrics: MetricsHandle,
     pub(crate) keys: KeyMirror,
     pub(crate) operations: AdminOperationTracker,

@@ -32,13 +32,13 @@ pub(crate) enum CoordinatorRequest {
     Publish(String),
     HoldReplay(bool),
     Diagnostics,
-    AuditLine {
+    AuditEventLog {
         deep: bool,
     },
-    CopyLine,
-    /// Like `CopyLine`, but responds with a ticket as soon as the copy's point in time is pinned.
-    BeginLineCopy,
-    FinishLineCopy(uuid::Uuid),
+    CopyEventLog,
+    /// Like `CopyEventLog`, but responds with a ticket as soon as the copy's point in time is pinned.
+    BeginEventLogCopy,
+    FinishEventLogCopy(uuid::Uuid),
     Evacuate,
     BeginRotation,
     FinishRotation(String),
@@ -56,7 +56,7 @@ impl CoordinatorRequest {
     fn time_max(&self) -> Duration {
         let is_long = matches!(
             self,
-            Self::AuditLine { .. } | Self::CopyLine | Self::FinishLineCopy(_) | Self::Evacuate
+            Self::AuditEventLog { .. } | Self::CopyEventLog | Self::FinishEventLogCopy(_) | Self::Evacuate
         );
         Duration::from_secs(if is_long { 3_600 } else { 8 })
     }
@@ -150,12 +150,12 @@ impl PeerCallHandler for PeerService {
             CoordinatorRequest::Probe => encode(Ok(())),
             CoordinatorRequest::QueuedWrites => encode(Ok(member.workload.queued_writes())),
             CoordinatorRequest::Diagnostics => encode(member.diagnostics()),
-            CoordinatorRequest::AuditLine { deep } => {
+            CoordinatorRequest::AuditEventLog { deep } => {
                 encode(member.dependencies.services.audit_event_log(deep).await)
             }
-            CoordinatorRequest::CopyLine => encode(member.copy_database(None).await),
-            CoordinatorRequest::BeginLineCopy => encode(member.begin_database_copy().await),
-            CoordinatorRequest::FinishLineCopy(ticket) => encode(member.copies.finish(ticket).await),
+            CoordinatorRequest::CopyEventLog => encode(member.copy_database(None).await),
+            CoordinatorRequest::BeginEventLogCopy => encode(member.begin_database_copy().await),
+            CoordinatorRequest::FinishEventLogCopy(ticket) => encode(member.copies.finish(ticket).await),
             CoordinatorRequest::Evacuate => encode(member.workload.evacuate().await.map_err(Into::into)),
             CoordinatorRequest::BeginRotation => {
                 encode(credentials::begin_rotation(member.cluster.settings()))

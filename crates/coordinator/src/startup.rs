@@ -59,6 +59,7 @@ pub async fn require_stopped_predecessors(config: &Config, data: &Path) -> Resul
     addresses.sort();
     addresses.dedup();
     let settings = resolve(config, data, Some(saved), None)?;
+    credentials::ensure_certificate(config, &settings)?;
     let running = bowline_cluster::find_other_levels(&settings, &addresses).await?;
     if running.is_empty() {
         return Ok(());

@@ -108,7 +108,7 @@ impl CoordinatorMember {
         let mut outcome = AdminOperationOutcome::from(self.cluster.verify(deep, node).await?);
         let lines = if self.unshared_store().is_some() { outcome.replicas.len() } else { 1 };
         let nodes = outcome.replicas.iter().take(lines).map(|replica| replica.node.clone()).collect();
-        let (audits, silent) = self.call_peers(nodes, &CoordinatorRequest::AuditLine { deep }).await;
+        let (audits, silent) = self.call_peers(nodes, &CoordinatorRequest::AuditEventLog { deep }).await;
         for (node, problems) in audits {
             if let Some(replica) = outcome.replicas.iter_mut().find(|replica| replica.node == node) {
                 replica.line_problems = problems;

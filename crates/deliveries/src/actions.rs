@@ -45,7 +45,7 @@ use bowline_outbound::template::AllowedTemplateVariables;
 use bowline_outbound::timing::DeliveryTiming;
 use bowline_outbound::webhook::WebhookAction;
 use bowline_runtime::{Clock, RotatingKey};
-use bowline_store::{Engine, LineStore};
+use bowline_store::{Engine, EventLogStore};
 use bowline_types::{Secret, TenantId, parse_foreign};
 use serde_json::{Map, Value};
 
@@ -94,7 +94,7 @@ impl ActionExecutor {
     pub(crate) fn new(
         config: &Config,
         secrets_key: RotatingKey,
-        store: &Arc<dyn LineStore>,
+        store: &Arc<dyn EventLogStore>,
         clock: &Arc<dyn Clock>,
         transport: Option<Arc<dyn SimulatedTransport>>,
     ) -> Result<Self, String> {

@@ -16,7 +16,7 @@ use crate::RedisQueue;
 use crate::tables::ordering;
 
 pub(crate) struct JobEraser {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) redis: Option<RedisQueue>,
 }
 

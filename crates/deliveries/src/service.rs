@@ -12,7 +12,7 @@ use bowline_causation::{ActionKind, AutomationRegistry, RequiredPort};
 use bowline_outbound::guard::SimulatedTransport;
 use bowline_outbound::owner::OwnerKind;
 use bowline_runtime::{Clock, RotatingKey, SecretsKeys, TaskSupervisor};
-use bowline_store::{Engine, LineStore};
+use bowline_store::{Engine, EventLogStore};
 
 use crate::actions::ActionExecutor;
 use crate::dispatch::{AGENT_CALL, CALL_OWNER, CallDispatcher};
@@ -24,7 +24,7 @@ use crate::{ActionSettingsProcessor, Config, JobOwners, RedisQueue, metrics, tab
 #[derive(Clone)]
 pub struct DeliveryDependencies {
     /// The store that holds the jobs.
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// An optional Redis queue, which distributes jobs to workers faster than the store does.

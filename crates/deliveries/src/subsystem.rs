@@ -12,7 +12,7 @@ use bowline_causation::DeliveryIndex;
 use bowline_outbound::guard::SimulatedTransport;
 use bowline_runtime::{Clock, Fact, NamedFinding, TraceContext, async_trait, parse_secrets_key};
 use bowline_store::{
-    Diagnostics, EncodedColumn, Engine, LineStore, Migration, StoreError, StoreSnapshot, is_json,
+    Diagnostics, EncodedColumn, Engine, EventLogStore, Migration, StoreError, StoreSnapshot, is_json,
 };
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, ExternalService, ProcessRole, Subsystem,
@@ -50,7 +50,7 @@ const GRACE_SECS: u64 = 2;
 #[derive(Debug, Clone, Copy)]
 pub struct JobOwnerProvider {
     /// Opens the owners in a store.
-    pub open: fn(&Arc<dyn LineStore>) -> Arc<dyn JobOwners>,
+    pub open: fn(&Arc<dyn EventLogStore>) -> Arc<dyn JobOwners>,
     /// Counts the owners that a circuit breaker can block. It reads the database from outside the node.
     pub count: CountJobOwnersFn,
 }

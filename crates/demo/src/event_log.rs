@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 
 use bowline_commands::operate::serve::stop_signal;
-use bowline_line::AutoCommit;
+use bowline_event_log::AutoCommit;
 use bowline_node::Config;
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandResult};

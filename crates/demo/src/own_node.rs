@@ -36,7 +36,10 @@ impl InProcessDemoNode {
         let url = Url::parse(&format!("http://{}/", node.address()))
             .map_err(|e| CommandError::usage(e.to_string()))?;
         let running = node.spawn();
-        output::print_message(&format!("A node runs on {url} and keeps its line in {}.", data.display()));
+        output::print_message(&format!(
+            "A node runs on {url} and keeps its event log in {}.",
+            data.display()
+        ));
         Ok(Self { url, data, running })
     }
 

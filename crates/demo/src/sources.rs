@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::Command;
 
-use bowline_commands::line::append::lines::{PayloadLineDefaults, parse_line};
+use bowline_commands::event_log::append::lines::{PayloadLineDefaults, parse_line};
 use bowline_files::decoding_reader;
 use bowline_terminal::exit::CommandError;
 use bowline_terminal::output;
@@ -187,7 +187,7 @@ pub(super) fn read_json_lines(path: &Path) -> Result<DemoEventSource, CommandErr
         are_payloads: false,
     };
     let mut events = Vec::new();
-    let mut ignored = bowline_commands::line::append::lines::IgnoredFieldWarnings::default();
+    let mut ignored = bowline_commands::event_log::append::lines::IgnoredFieldWarnings::default();
     let mut line = String::new();
     for number in 1.. {
         line.clear();

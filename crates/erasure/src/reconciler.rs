@@ -73,7 +73,7 @@ impl ErasureReconciler {
         }
     }
 
-    pub(crate) fn line(&self) -> &bowline_line::EventLogHandle {
+    pub(crate) fn line(&self) -> &bowline_event_log::EventLogHandle {
         self.automation.journal().line()
     }
 

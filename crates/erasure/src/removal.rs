@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bowline_causation::{NewJournalEvent, names};
-use bowline_line::NodeEventOutcome;
+use bowline_event_log::NodeEventOutcome;
 use bowline_store::erasures::{self, PayloadRemoval};
 use bowline_store::{StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId, TenantId};

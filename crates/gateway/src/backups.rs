@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 
-use bowline_line::checks::BackupFacts;
+use bowline_event_log::checks::BackupFacts;
 use bowline_runtime::{Fact, async_trait};
 use bowline_types::Timestamp;
 use serde::Serialize;

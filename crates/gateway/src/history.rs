@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use bowline_line::checks::HealthCheckMetrics;
+use bowline_event_log::checks::HealthCheckMetrics;
 use bowline_runtime::{HistogramSnapshot, ShutdownSignal};
 use bowline_types::Timestamp;
 use serde::Serialize;

@@ -224,7 +224,7 @@ pub struct NodeHealth {
     pub queue: QueueState,
     /// Totals for all streams; null while the store is unavailable.
     pub streams: Option<StreamsState>,
-    /// The followers of the line.
+    /// The followers of the event log.
     pub followers: Vec<FollowerState>,
     /// The caches in memory.
     pub caches: Vec<CacheState>,
@@ -318,7 +318,7 @@ pub struct StreamLag {
     pub uncommitted: u64,
 }
 
-/// A follower of the line.
+/// A follower of the event log.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct FollowerState {
     /// Its name.

@@ -2,7 +2,7 @@
 //!
 //! A member that an earlier release does not send needs a serde default.
 
-pub use bowline_http::schemas::Commitment as CommitmentAnswer;
+pub use bowline_http::schemas::Commitment as CommitmentResponse;
 pub use bowline_http::{QuotaDemand, WriteCheck};
 use bowline_types::{SchemaId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use bowline_causation::{AutomationRegistry, CausationJournal};
+use bowline_event_log::explain::{EventLogLifecycleSource, LifecycleStepSource};
+use bowline_event_log::{EventLogHandle, StreamPageCacheRegistry};
 use bowline_http::{
     AccessConfig, AccessControl, ClusterApiKeyRegistry, EventStreamLimits, EventStreamService,
 };
-use bowline_line::explain::{EventLogLifecycleSource, LifecycleStepSource};
-use bowline_line::{EventLogHandle, StreamPageCacheRegistry};
 use bowline_runtime::{MetricsHandle, OpaqueArc, ShutdownSignal};
 use bowline_schemas::SchemaRegistry;
 use bowline_subsystem::{ExternalService, FactSource, SelfDiagnostics, TraceContextRecorder};

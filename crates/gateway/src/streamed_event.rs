@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 
 use axum::body::Bytes;
+use bowline_event_log::event_json;
 use bowline_http::event_frame;
-use bowline_line::event_json;
 use bowline_store::{StoredEvent, sign_receipts};
 use bowline_ves::SequencerSigner;
 

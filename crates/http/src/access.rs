@@ -12,7 +12,7 @@ use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
 use bowline_runtime::{Clock, FairSemaphore};
-use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
+use bowline_store::{BudgetStore, ChangeKind, EventLogStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
 
@@ -81,7 +81,7 @@ struct Inner {
     bulk: BulkScheduler,
     compute_permits: FairSemaphore<FairShareAccount>,
     send_permits: FairSemaphore<FairShareAccount>,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
 }
 
 impl AccessControl {
@@ -89,7 +89,7 @@ impl AccessControl {
     pub fn new(
         config: &AccessConfig,
         limits: Limits,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self::with_registry(config, limits, store, clock, None)
@@ -99,7 +99,7 @@ impl AccessControl {
     pub fn with_registry(
         config: &AccessConfig,
         limits: Limits,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
         registry: Option<Arc<dyn ClusterApiKeyRegistry>>,
     ) -> Self {

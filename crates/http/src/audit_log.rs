@@ -3,7 +3,7 @@
 //! The change has already been applied by then, so failing to write the entry does not fail the request. The
 //! entry goes to the process log instead.
 
-use bowline_store::{AuditEntry, LineStore};
+use bowline_store::{AuditEntry, EventLogStore};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
@@ -59,7 +59,7 @@ impl Principal {
 
     /// Writes an action of this principal into the audit log. For an action in `REWIND_PROTECTED_ACTIONS`, it first waits
     /// until the change has been copied to the data folder.
-    pub async fn record_audit_entry(&self, store: &dyn LineStore, now: Timestamp, action: AuditAction) {
+    pub async fn record_audit_entry(&self, store: &dyn EventLogStore, now: Timestamp, action: AuditAction) {
         let AuditAction { tenant_id, name, subject } = action;
         if REWIND_PROTECTED_ACTIONS.contains(&name) {
             store.engine().continuity().wait_until_copied().await;

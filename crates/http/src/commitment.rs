@@ -3,7 +3,7 @@
 //! The event log's routes and every subsystem that acts on commitments share this lookup, so they all return
 //! the same error. A principal that may not read the stream cannot learn that the commitment exists.
 
-use bowline_store::{CommitmentRecord, LineStore};
+use bowline_store::{CommitmentRecord, EventLogStore};
 use bowline_types::{BatchId, Code};
 
 use crate::auth::Principal;
@@ -14,7 +14,7 @@ use crate::error::ApiError;
 /// # Errors
 /// `BATCH_NOT_FOUND`, or a store error.
 pub async fn readable_commitment(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     principal: &Principal,
     batch_id: BatchId,
 ) -> Result<CommitmentRecord, ApiError> {

@@ -137,7 +137,6 @@ fn suggestion(given: &str, names: FieldNames) -> String {
     }
 }
 
-
 /// The fields of a JSON object, with their values unparsed.
 struct RawJsonFields<'a>(Vec<(String, &'a RawValue)>);
 

@@ -105,7 +105,6 @@ impl<S: Clone + Send + Sync + 'static> Route<S> {
         self
     }
 
-
     #[inline(never)]
     fn on_erased(mut self, annotation: fn() -> RouteAnnotation, handler: TypeErasedHandler<S>) -> Self {
         let annotation = annotation();

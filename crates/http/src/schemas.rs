@@ -1,6 +1,6 @@
 //! OpenAPI schemas for the JSON that lower-level crates serialize, for the fragments that reference them.
 //!
-//! These types are only documentation, and no response is built from them. `bowline-ves`, `bowline-line` and
+//! These types are only documentation, and no response is built from them. `bowline-ves`, `bowline-event-log` and
 //! [`crate::ApiError`] produce the actual bytes, and a test validates a live node's responses against these
 //! schemas.
 

@@ -150,8 +150,8 @@ impl<S: ResponseChunkSource> RemainingChunks<S> {
             self.uncharged_bytes -= UNIT_BYTES;
         }
         let reservation = self.reader.reserve(S::CHUNK_MEMORY_BYTES, STALL_MAX).await?;
-        let _bulk_turn = self.reader.access().bulk().acquire(self.reader.account()).await;
-        let _turn = self.reader.access().streaming_permits().acquire().await;
+        let _bulk_permit = self.reader.access().bulk().acquire(self.reader.account()).await;
+        let _permit = self.reader.access().streaming_permits().acquire().await;
         let ResponseChunk { bytes, is_last } = self.source.next().await?;
         Ok((self.reader.attach_reservation(bytes, reservation), is_last))
     }

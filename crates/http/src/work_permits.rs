@@ -49,7 +49,7 @@ impl LongWorkPermit {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ApiError> {
         let task = bowline_runtime::spawn(async move {
-            let _turn = self;
+            let _permit = self;
             work.await
         });
         task.await.map_err(|error| StoreError::Internal(error.to_string()).into())

@@ -51,7 +51,6 @@ impl QuotaDemand {
     }
 }
 
-
 fn to_i64(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(i64::MAX)
 }

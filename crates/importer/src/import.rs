@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bowline_causation::{AutomationRegistry, CausationJournal, NewJournalEvent, names, restores};
-use bowline_line::EventLogHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_node::Config;
 use bowline_store::{StoreError, shared_records};
 use bowline_types::{StreamId, TenantId, Timestamp};

@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_line::EventLogHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::{CheckFinding, Fact, HealthCheck};
 use bowline_store::sql::{decode, sql};
 use bowline_store::{Diagnostics, LetterReason, NewDeadLetter, StoreError};

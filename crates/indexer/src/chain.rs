@@ -8,10 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_event_log::SharedSigner;
 use bowline_evm::{EvmBlockHeader, EvmRpcClient, EvmRpcError};
-use bowline_line::SharedSigner;
 use bowline_runtime::{Backoff, Clock};
-use bowline_store::{LineStore, SourceCheckpointAdvance, SourceWatermarkUpdate, StoreError, VerifiedBatch};
+use bowline_store::{
+    EventLogStore, SourceCheckpointAdvance, SourceWatermarkUpdate, StoreError, VerifiedBatch,
+};
 use bowline_types::{EvmAddress, block_seconds};
 use bowline_ves::SecretKey;
 
@@ -56,7 +58,7 @@ pub(crate) struct ChainIndexingContext {
     pub(crate) decoder: Arc<LogDecoder>,
     /// The calls, transfers, intervals and reads that are indexed in addition to logs.
     pub(crate) non_log_sources: Arc<NonLogSources>,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) sequencer: SharedSigner,
     pub(crate) key: Arc<SecretKey>,

@@ -5,7 +5,7 @@
 //! advance is built from a [`IndexingPosition`], so it starts from the last block known to this process.
 
 use bowline_store::{
-    LineStore, SourceBlock, SourceCheckpoint, SourceCheckpointAdvance, SourceWatermarkUpdate, StoreError,
+    EventLogStore, SourceBlock, SourceCheckpoint, SourceCheckpointAdvance, SourceWatermarkUpdate, StoreError,
 };
 use bowline_types::{EvmHash, StreamId, Timestamp, chain_source, source_chain};
 use bowline_ves::Hash;
@@ -56,7 +56,7 @@ impl ChainCheckpoint {
 
 /// Returns a chain's checkpoint, or `None` if the chain was never indexed.
 pub(crate) async fn checkpoint(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     chain_id: u64,
 ) -> Result<Option<ChainCheckpoint>, StoreError> {
     let found = store.source_checkpoint(&chain_source(chain_id)).await?;
@@ -64,7 +64,7 @@ pub(crate) async fn checkpoint(
 }
 
 /// Returns the checkpoints of all EVM chains, ordered by chain ID.
-pub(crate) async fn checkpoints(store: &dyn LineStore) -> Result<Vec<ChainCheckpoint>, StoreError> {
+pub(crate) async fn checkpoints(store: &dyn EventLogStore) -> Result<Vec<ChainCheckpoint>, StoreError> {
     let found = store.source_checkpoints().await?;
     let mut chains: Vec<_> = found.iter().filter_map(ChainCheckpoint::from_source).collect();
     chains.sort_unstable_by_key(|chain| chain.chain_id);
@@ -72,7 +72,10 @@ pub(crate) async fn checkpoints(store: &dyn LineStore) -> Result<Vec<ChainCheckp
 }
 
 /// Returns a chain's retained block marks, newest first.
-pub(crate) async fn marks(store: &dyn LineStore, chain_id: u64) -> Result<Vec<IndexedBlockMark>, StoreError> {
+pub(crate) async fn marks(
+    store: &dyn EventLogStore,
+    chain_id: u64,
+) -> Result<Vec<IndexedBlockMark>, StoreError> {
     let found = store.source_blocks(&chain_source(chain_id)).await?;
     Ok(found.into_iter().map(IndexedBlockMark::from).collect())
 }

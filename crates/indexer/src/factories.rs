@@ -208,10 +208,10 @@ mod tests {
         let factories = factories();
         let follows = |block| factories.template_of(address(7), block).is_some();
         factories.add_created(announce(&factories, 7, 10));
-        assert!(!follows(10), "nothing is learnt before the line is read");
+        assert!(!follows(10), "nothing is learnt before the event log is read");
         factories.set_created([]);
         factories.discard_if_unwritten();
-        assert!(factories.is_loaded(), "the line has all of it");
+        assert!(factories.is_loaded(), "the event log has all of it");
         factories.add_created(announce(&factories, 7, 10));
         factories.add_created(announce(&factories, 7, 12));
         assert!(follows(10) && follows(11) && !follows(9));

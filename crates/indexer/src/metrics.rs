@@ -59,8 +59,8 @@ impl IndexerChainMetrics {
         describe_counter!(FOUND_LATE, Unit::Count, "Logs that an endpoint omitted and a rescan found");
         describe_counter!(REORGS, Unit::Count, "Reorganizations of the chain that were written down");
         describe_gauge!(HEAD, Unit::Count, "The chain's last block, as far as an endpoint said");
-        describe_gauge!(BLOCK, Unit::Count, "The last block whose logs are on the line");
-        describe_gauge!(LAG, Unit::Count, "Blocks that count and whose logs are not on the line yet");
+        describe_gauge!(BLOCK, Unit::Count, "The last block whose logs are in the event log");
+        describe_gauge!(LAG, Unit::Count, "Blocks that count and whose logs are not in the event log yet");
         describe_gauge!(
             LAST_RESPONSE_TIME,
             Unit::Seconds,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bowline_line::{NodeAgentKeyError, own_key_id};
+use bowline_event_log::{NodeAgentKeyError, own_key_id};
 use bowline_store::ChangeKind;
 
 use crate::chain::ChainIndexer;

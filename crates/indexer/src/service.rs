@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_event_log::SharedSigner;
 use bowline_evm::{EndpointLimits, EvmRpcClient, endpoint_addresses};
-use bowline_line::SharedSigner;
 use bowline_projection::{LeaderElection, LeaderTask};
 use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor, async_trait};
-use bowline_store::{Lease, LineStore, StoreError};
+use bowline_store::{EventLogStore, Lease, StoreError};
 use bowline_ves::{SecretKey, SequencerSigner};
 use futures_util::future::join_all;
 use uuid::Uuid;
@@ -34,7 +34,7 @@ pub fn lease_name(chain_id: u64) -> String {
 #[derive(Debug, Clone)]
 pub struct IndexerDependencies {
     /// The store for events and checkpoints.
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The sequencer's key, the same one that the event log's appender uses.

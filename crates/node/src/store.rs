@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bowline_runtime::STORAGE_LEVEL;
 use bowline_store::{
-    AppliedMigration, LineStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore, StoreError,
+    AppliedMigration, EventLogStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore, StoreError,
     storage_level,
 };
 
@@ -76,15 +76,16 @@ pub async fn open_store(
     config: &StoreConfig,
     database: PathBuf,
     migrate: bool,
-) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
-    open_with_scope(config, database, if migrate { MigrationScope::SameLevel } else { MigrationScope::None }).await
+) -> Result<(Arc<dyn EventLogStore>, Vec<AppliedMigration>), StoreOpenError> {
+    open_with_scope(config, database, if migrate { MigrationScope::SameLevel } else { MigrationScope::None })
+        .await
 }
 
 pub(crate) async fn open_with_scope(
     config: &StoreConfig,
     database: PathBuf,
     scope: MigrationScope,
-) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
+) -> Result<(Arc<dyn EventLogStore>, Vec<AppliedMigration>), StoreOpenError> {
     let Some(url) = &config.url else {
         let (store, applied) = open_sqlite(config, database, scope).await?;
         return Ok((Arc::new(store), applied));
@@ -135,7 +136,9 @@ async fn open_sqlite(
     let sqlite =
         SqliteConfig { readers: config.readers, migrate, schema: schema(), ..SqliteConfig::new(database) };
     let opened = match SqliteStore::open(sqlite.clone()).await {
-        Err(cause) if scope.resolves(&cause) => SqliteStore::open(SqliteConfig { migrate: true, ..sqlite }).await,
+        Err(cause) if scope.resolves(&cause) => {
+            SqliteStore::open(SqliteConfig { migrate: true, ..sqlite }).await
+        }
         opened => opened,
     };
     opened.map_err(|cause| StoreOpenError::new(config, cause))

@@ -242,6 +242,6 @@ pub fn openapi_json() -> Result<String, OpenApiDocumentError> {
 
 /// Returns the names of the metrics that health endpoints and subsystems read.
 pub(crate) fn consumed_metric_names() -> Vec<&'static str> {
-    let own = bowline_gateway::METRICS_READ.iter().chain(&bowline_line::checks::METRICS_READ);
+    let own = bowline_gateway::METRICS_READ.iter().chain(&bowline_event_log::checks::METRICS_READ);
     own.chain(default_subsystems().iter().flat_map(|part| part.metrics_read())).copied().collect()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bowline_runtime::{Clock as _, STORAGE_LEVEL, SystemClock};
 use bowline_store::storage_level::{self, UpgradeLock};
-use bowline_store::{AppliedMigration, LineStore, StoreError};
+use bowline_store::{AppliedMigration, EventLogStore, StoreError};
 
 use crate::backup::{self, finish_interrupted_restores};
 use crate::store::{MigrationScope, open_with_scope, retry_until_available};
@@ -29,7 +29,7 @@ pub async fn open_and_upgrade_store(
     data: Option<&DataFolder>,
     migrate: bool,
     notify: UpgradeNoticeCallback<'_>,
-) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
+) -> Result<(Arc<dyn EventLogStore>, Vec<AppliedMigration>), StoreOpenError> {
     match open_store(&config.store, DataFolder::database_in(&config.data), migrate).await {
         Err(StoreOpenError { cause: StoreError::NeedsMigration { found, .. }, .. }) if migrate => {
             Box::pin(Upgrade { config, level: storage_level::of_schema(found), notify }.run(data)).await
@@ -49,7 +49,7 @@ impl Upgrade<'_> {
     async fn run(
         &self,
         data: Option<&DataFolder>,
-    ) -> Result<(Arc<dyn LineStore>, Vec<AppliedMigration>), StoreOpenError> {
+    ) -> Result<(Arc<dyn EventLogStore>, Vec<AppliedMigration>), StoreOpenError> {
         let store = &self.config.store;
         let database = DataFolder::database_in(&self.config.data);
         #[cfg(feature = "agents")]
@@ -79,7 +79,9 @@ impl Upgrade<'_> {
             && !error.cause.retryable()
             && backup::remove(destination, id).await.is_ok()
         {
-            (self.notify)(&format!("The migration failed and changed nothing, so the backup {id} was deleted"));
+            (self.notify)(&format!(
+                "The migration failed and changed nothing, so the backup {id} was deleted"
+            ));
         }
         opened
     }

@@ -52,7 +52,9 @@ fn no_command_or_flag_is_missing() {
 fn no_variable_of_a_flag_is_missing() {
     let programs = all_programs();
     let is_missing = |line: &&str| match line.split(' ').collect::<Vec<_>>()[..] {
-        [variable, program, flag] => !has_variable(programs.find_subcommand(program).unwrap(), variable, flag),
+        [variable, program, flag] => {
+            !has_variable(programs.find_subcommand(program).unwrap(), variable, flag)
+        }
         _ => true,
     };
     let canaries = ["REMOVED caxton --output", "CAXTON_TOKEN caxton --output"];

@@ -237,7 +237,6 @@ pub fn snippet(body: &[u8]) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

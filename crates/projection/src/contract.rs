@@ -5,7 +5,7 @@
 use std::fmt;
 
 use bowline_runtime::async_trait;
-use bowline_store::{LineStore, StoreError, StoredEvent, Tx, TxWork};
+use bowline_store::{EventLogStore, StoreError, StoredEvent, Tx, TxWork};
 use bowline_types::StreamId;
 
 /// A projection's writes, which commit together with its cursor.
@@ -87,7 +87,7 @@ pub trait Projection: Send + 'static {
 
     /// Runs before a stream's first page, and again if that page is retried. Removes rows that a rebuild left behind, in
     /// small transactions of its own. The cursor stays at 0 meanwhile, so an interrupted reset resumes after a restart.
-    async fn reset(&mut self, _store: &dyn LineStore) -> Result<(), ProjectionError> {
+    async fn reset(&mut self, _store: &dyn EventLogStore) -> Result<(), ProjectionError> {
         Ok(())
     }
 

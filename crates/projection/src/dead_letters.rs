@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 
 use bowline_store::{
-    DeadLetter, DeadLetterFilter, DeadLetterInsertCounts, DeadLetterLimits, DeadLetterOrder, LetterReason,
-    LetterStatus, LineStore, NewDeadLetter, StoreError, StoredEvent,
+    DeadLetter, DeadLetterFilter, DeadLetterInsertCounts, DeadLetterLimits, DeadLetterOrder, EventLogStore,
+    LetterReason, LetterStatus, NewDeadLetter, StoreError, StoredEvent,
 };
 use bowline_types::{StreamId, Timestamp};
 
@@ -56,7 +56,7 @@ impl PoisonEventPolicy {
         follower: &'static str,
         event: &StoredEvent,
         problem: &str,
-        store: &dyn LineStore,
+        store: &dyn EventLogStore,
         now: Timestamp,
     ) -> Result<(), ProjectionError> {
         let number = event.receipt.sequence_number;
@@ -83,7 +83,7 @@ impl PoisonEventPolicy {
 /// Returns the follower's dead letters for which an operator or client has requested a retry, oldest first.
 pub(crate) async fn pending_retries(
     follower: &str,
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
 ) -> Result<Vec<DeadLetter>, StoreError> {
     let filter = DeadLetterFilter {
         follower: Some(follower.to_owned()),

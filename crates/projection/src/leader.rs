@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, ShutdownSignal, async_trait};
-use bowline_store::{Lease, LineStore, StoreError};
+use bowline_store::{EventLogStore, Lease, StoreError};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -33,7 +33,7 @@ pub trait LeaderTask: Send {
 /// Repeatedly tries to acquire a lease, and runs the work while it holds the lease.
 #[derive(Debug)]
 pub struct LeaderElection {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     name: String,
     holder: Uuid,
@@ -44,7 +44,7 @@ impl LeaderElection {
     /// Creates a leader for the lease `name`, which expires after `ttl` without a renewal. The lease is
     /// renewed every `ttl / 3`.
     pub fn new(
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
         name: impl Into<String>,
         holder: Uuid,

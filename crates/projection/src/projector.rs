@@ -14,8 +14,8 @@ use std::time::Duration;
 use ::metrics::{counter, gauge};
 use bowline_runtime::{Clock, FailureStreak, ShutdownSignal, async_trait};
 use bowline_store::{
-    CursorAdvance, CursorLag, DeadLetter, DeadLetterRetryOutcome, Lease, LetterReason, LineStore, ReadQuery,
-    StoreError, StoredEvent,
+    CursorAdvance, CursorLag, DeadLetter, DeadLetterRetryOutcome, EventLogStore, Lease, LetterReason,
+    ReadQuery, StoreError, StoredEvent,
 };
 use bowline_types::StreamId;
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ pub struct ProjectorSettings {
 /// The error returned for a projection that cannot be rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the projection `{0}` contains data that is not on the line, so it can't be rebuilt; restore it from a backup"
+    "the projection `{0}` contains data that is not in the event log, so it can't be rebuilt; restore it from a backup"
 )]
 pub struct NotRebuildableError(pub &'static str);
 
@@ -85,7 +85,7 @@ impl fmt::Debug for ProjectedPage {
 #[derive(Debug)]
 pub struct Projector<P> {
     projection: P,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     settings: ProjectorSettings,
     poison_policy: Option<PoisonEventPolicy>,
@@ -99,7 +99,7 @@ impl<P: Projection> Projector<P> {
     /// Creates a projector over all events in `store`.
     pub fn new(
         projection: P,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
         settings: ProjectorSettings,
     ) -> Self {
@@ -126,7 +126,7 @@ impl<P: Projection> Projector<P> {
     ///
     /// # Errors
     /// Fails without changing anything if the tables are not rebuildable or the store fails.
-    pub async fn rebuild(store: &dyn LineStore, projection: &P) -> Result<(), RebuildError> {
+    pub async fn rebuild(store: &dyn EventLogStore, projection: &P) -> Result<(), RebuildError> {
         let name = projection.name();
         let ProjectionKind::Rebuildable(clear) = projection.kind() else {
             return Err(NotRebuildableError(name).into());
@@ -386,7 +386,7 @@ impl<P: Projection> Projector<P> {
 
 /// Returns the follower's lag for each of `streams` in which its cursor has not reached the head.
 async fn lags_of(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     follower: &str,
     streams: &BTreeSet<StreamId>,
 ) -> Result<Vec<CursorLag>, StoreError> {

@@ -56,7 +56,8 @@ impl ErrorReasonCode {
     /// Whether the text starts with this reason.
     pub fn is_prefix_of(self, text: &str) -> bool {
         let has_code = text.strip_prefix(self.code()).is_some_and(|rest| rest.starts_with(SEPARATOR));
-        has_code || STORED_WORDING.iter().any(|(reason, wording)| *reason == self && text.starts_with(wording))
+        has_code
+            || STORED_WORDING.iter().any(|(reason, wording)| *reason == self && text.starts_with(wording))
     }
 
     /// Whether the text contains this reason, possibly after prefixes that its writers added.
@@ -64,7 +65,6 @@ impl ErrorReasonCode {
         let mut after_prefixes = text.match_indices(SEPARATOR).map(|(at, _)| &text[at + SEPARATOR.len()..]);
         self.is_prefix_of(text) || after_prefixes.any(|rest| self.is_prefix_of(rest))
     }
-
 }
 
 #[cfg(test)]
@@ -101,5 +101,4 @@ mod tests {
         }
         assert!(!ErrorReasonCode::LostWrites.is_prefix_of("LOST_WRITES_2: another code"));
     }
-
 }

@@ -115,7 +115,6 @@ impl CompiledSchemaDocument {
         Ok(Self { validator, expanded_size: extent, patterns: found, bytes })
     }
 
-
     /// Returns an upper bound on the steps needed to match `bytes` bytes against the schema's patterns.
     pub(crate) fn pattern_steps_bound(&self, bytes: usize) -> u64 {
         self.expanded_size.states.saturating_mul(bytes as u64)

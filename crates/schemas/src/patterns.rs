@@ -126,7 +126,6 @@ impl SchemaPatterns {
         Ok(())
     }
 
-
     /// Returns the reason, if any, why a schema with these patterns cannot be registered.
     pub(crate) fn registration_problem(&self) -> Option<String> {
         if let Some(text) = &self.oversized {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, MemoryBudget, MemoryPermit};
 use bowline_store::{
-    ChangeKind, InsertSchemaOutcome, LineStore, SchemaCompatibility, SchemaFilter, SchemaRecord,
+    ChangeKind, EventLogStore, InsertSchemaOutcome, SchemaCompatibility, SchemaFilter, SchemaRecord,
     SchemaStatus, StoreError, TenantSchemaQuota,
 };
 use bowline_types::{SchemaId, TenantId, json_tree_bytes, json_value};
@@ -64,7 +64,6 @@ pub struct NewSchema {
 }
 
 impl NewSchema {
-
     fn check_fields(&self) -> Result<(), SchemaRegistrationError> {
         let reject = |field, problem| Err(SchemaRegistrationError::Field { field, problem });
         if self.event_type.is_empty() || self.event_type.len() > EVENT_TYPE_BYTES_MAX {
@@ -151,7 +150,7 @@ impl SchemaRule {
 #[derive(Debug, Clone)]
 pub struct SchemaRegistry {
     pub(crate) config: Config,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     cache: Arc<SchemaRuleCache>,
     parse_budget: Arc<MemoryBudget>,
@@ -159,7 +158,7 @@ pub struct SchemaRegistry {
 
 impl SchemaRegistry {
     /// Creates a registry backed by `store`.
-    pub fn new(config: Config, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(config: Config, store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> Self {
         declare();
         let cache = Arc::new(SchemaRuleCache::new(
             [config.cached_max, config.cached_bytes_max],
@@ -223,10 +222,7 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// See [`SchemaRegistrationError`].
-    pub async fn check_registration(
-        &self,
-        new: &NewSchema,
-    ) -> Result<bool, SchemaRegistrationError> {
+    pub async fn check_registration(&self, new: &NewSchema) -> Result<bool, SchemaRegistrationError> {
         let value = self.compile(new).await?;
         Ok(matches!(self.next_version(new, &value).await?, SchemaRegistration::Created(_)))
     }

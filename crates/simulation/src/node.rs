@@ -11,14 +11,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Request, header};
+use bowline_event_log::AutoCommit;
 use bowline_gateway::DrainFlag;
-use bowline_line::AutoCommit;
 use bowline_node::{
     Config, NetworkOverrides, NodeCore, NodeCoreResources, schema_of, subsystems_with_network,
 };
 use bowline_runtime::ShutdownSignal;
 use bowline_store::{
-    DatabaseSchema, DiskSpaceState, LineStore, SqliteConfig, SqliteExecutionMode, SqliteStore,
+    DatabaseSchema, DiskSpaceState, EventLogStore, SqliteConfig, SqliteExecutionMode, SqliteStore,
 };
 use bowline_subsystem::{KeyFileError, KeyFiles};
 use bowline_types::{Secret, TenantId};
@@ -59,7 +59,7 @@ pub(crate) struct NodeEnvironment {
 #[derive(Debug)]
 pub(crate) struct SimulatedNode {
     router: Router,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     drain: DrainFlag,
     stop: ShutdownSignal,
     running: JoinHandle<Result<(), bowline_node::Error>>,
@@ -190,7 +190,7 @@ fn config() -> Config {
     config
 }
 
-async fn open(environment: &NodeEnvironment, schema: DatabaseSchema) -> Result<Arc<dyn LineStore>> {
+async fn open(environment: &NodeEnvironment, schema: DatabaseSchema) -> Result<Arc<dyn EventLogStore>> {
     let config = SqliteConfig {
         schema,
         execution: SqliteExecutionMode::Tasks(Arc::clone(&environment.latency) as _),

@@ -30,7 +30,7 @@ use crate::{ChangeEpochs, Engine, StoreError, StreamHeadNotifier, WriteGate};
 /// Several processes may share one PostgreSQL store, but an SQLite store belongs to one process. Dropping the
 /// future of a call MUST NOT leave a partial change behind.
 #[async_trait]
-pub trait LineStore:
+pub trait EventLogStore:
     AuditStore
     + BudgetStore
     + CommitmentStore

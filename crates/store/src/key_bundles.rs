@@ -168,7 +168,6 @@ pub async fn insert_signatures(
     insert.change(engine).await.map(drop)
 }
 
-
 /// Returns the ML-DSA signatures of the hybrid events among `events`, which all belong to one stream. If
 /// there are no hybrid events, the database is not queried.
 pub async fn signatures(engine: &Engine, events: &[StoredEvent]) -> Result<MlDsaSignatures, StoreError> {

@@ -1,6 +1,6 @@
 //! Persistence for the event log: one contract with two implementations.
 //!
-//! [`LineStore`] defines what a store must persist and when it may respond. `sqlite` and `postgres` each
+//! [`EventLogStore`] defines what a store must persist and when it may respond. `sqlite` and `postgres` each
 //! implement it in native SQL, and one conformance suite (`tests/it`) runs against both. The order of events
 //! is determined by the pure code in `sequencing`, which both share. This crate does not verify signatures,
 //! speak HTTP or read the clock.
@@ -45,7 +45,7 @@ pub use commitments::corrections::{
 pub use commitments::records::{
     CommitmentFilter, CommitmentInsertOutcome, CommitmentOrigin, CommitmentRecord, FinalAnchorRecord,
 };
-pub use contract::LineStore;
+pub use contract::EventLogStore;
 pub use cursors::{CursorAdvance, CursorLag, CursorRecord, CursorStore};
 pub use dead_letters::DeadLetterStore;
 pub use dead_letters::records::{

@@ -6,7 +6,7 @@
 use bowline_causation::{
     ActionError, ActionHandler, ActionRequest, CausationJournal, NewJournalEvent, names, parse_arguments,
 };
-use bowline_line::authorship::is_node_store;
+use bowline_event_log::authorship::is_node_store;
 use bowline_runtime::async_trait;
 use bowline_types::{StoreId, StreamId};
 use futures_util::future::try_join;

@@ -13,12 +13,12 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bowline_causation::{AutomationRegistry, CausationJournal};
+use bowline_event_log::CheckpointKind;
+use bowline_event_log::export::StreamExport;
 use bowline_http::{
     ApiError, JsonBody, OrganizationPrincipal, QueryStringParams, ResponseChunk, ResponseChunkSource,
     StreamingClient,
 };
-use bowline_line::CheckpointKind;
-use bowline_line::export::StreamExport;
 use bowline_store::Permission;
 use bowline_types::Timestamp;
 use bowline_verify::audit::{Header, Period};

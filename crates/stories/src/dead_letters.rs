@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bowline_causation::work::{StoryWorkItem, StoryWorkItemSource, WorkState};
 use bowline_runtime::async_trait;
-use bowline_store::{DeadLetter, DeadLetterFilter, DeadLetterOrder, LetterStatus, LineStore, StoreError};
+use bowline_store::{DeadLetter, DeadLetterFilter, DeadLetterOrder, EventLogStore, LetterStatus, StoreError};
 use bowline_types::TenantId;
 use bowline_ves::Envelope;
 
 /// Maximum number of dead letters read per status, newest first.
 const DEAD_LETTERS_MAX: usize = 10_000;
 
-pub(crate) struct DeadLetterWorkSource(pub(crate) Arc<dyn LineStore>);
+pub(crate) struct DeadLetterWorkSource(pub(crate) Arc<dyn EventLogStore>);
 
 #[async_trait]
 impl StoryWorkItemSource for DeadLetterWorkSource {

@@ -4,7 +4,7 @@
 
 use bowline_causation::call::Requested;
 use bowline_causation::{CausationJournal, names};
-use bowline_line::EventLogHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::StreamId;
 use bowline_verify::call::{definition_entity, is_request};

@@ -7,16 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_causation::{Link, names, restores};
-use bowline_http::ApiError;
-use bowline_line::{
+use bowline_event_log::{
     CheckpointKind, CommitError, CommitRange, CommittedEventProof, ErasureProof, ErasureRecords,
     EventLogHandle, ProveError,
 };
+use bowline_http::ApiError;
 use bowline_store::{CommitmentOrigin, StoredEvent};
 use bowline_types::Code;
-use bowline_verify::bundle::{
-    Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
-};
+use bowline_verify::bundle::{Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
 use bowline_ves::{AgentPublicKey, Envelope};
 use serde_json::value::{RawValue, to_raw_value};
 

@@ -40,7 +40,7 @@ struct StoryQuery {
 struct BundleQuery {
     /// `signed` or `witnessed`: add a checkpoint that includes the story's commitments.
     #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
-    checkpoint: Option<bowline_line::CheckpointKind>,
+    checkpoint: Option<bowline_event_log::CheckpointKind>,
 }
 
 /// An event with its causes and effects.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use axum::Router;
 use bowline_causation::{AutomationRegistry, PortError};
+use bowline_event_log::explain::LifecycleStepSource;
 use bowline_http::{ApiError, ClusterApiKeyRegistry};
-use bowline_line::explain::LifecycleStepSource;
 use bowline_runtime::{MetricsHandle, TaskSupervisor, TraceContext, async_trait};
 use bowline_store::StoreError;
 use bowline_store::sealed_columns::SealedColumn;
@@ -21,7 +21,7 @@ use serde_json::Value;
 /// What the node provides to a subsystem when building it.
 pub struct SubsystemDependencies<'n> {
     /// The event log, with its store, clock, signer and reader.
-    pub line: bowline_line::EventLogHandle,
+    pub line: bowline_event_log::EventLogHandle,
     /// The ports and native actions of this process.
     pub automation: AutomationRegistry,
     /// The keys that are stored in the data directory.

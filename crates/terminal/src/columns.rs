@@ -206,7 +206,6 @@ pub fn truncate(text: &str, chars_max: usize) -> String {
     short
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

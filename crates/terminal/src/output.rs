@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::sync::{LazyLock, OnceLock};
 
 use clap::ValueEnum;
-use comfy_table::{ColumnConstraint, Width,Table, presets};
+use comfy_table::{ColumnConstraint, Table, Width, presets};
 
 use crate::columns::{COLUMN_GAP, fit_to_width};
 use crate::exit::{CommandError, CommandExitCode};
@@ -137,7 +137,11 @@ fn sanitize_row<const N: usize>(row: [String; N]) -> Vec<String> {
 }
 
 /// Lays out a table. `wrap_width` limits its last column.
-pub(crate) fn render(header: Option<Vec<String>>, rows: Vec<Vec<String>>, wrap_width: Option<usize>) -> String {
+pub(crate) fn render(
+    header: Option<Vec<String>>,
+    rows: Vec<Vec<String>>,
+    wrap_width: Option<usize>,
+) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     if let Some(header) = header {

@@ -381,7 +381,7 @@ impl Handle {
         &*self.0.jobs
     }
 
-    fn store(&self) -> &dyn bowline_store::LineStore {
+    fn store(&self) -> &dyn bowline_store::EventLogStore {
         &*self.0.dependencies.store
     }
 

@@ -11,13 +11,13 @@ extern crate bowline_route_macros as utoipa;
 
 mod adoption;
 pub mod audit;
-mod chapters;
 pub mod checks;
 mod config;
 mod endpoint_input;
 mod endpoint_ref;
 mod erasure;
 mod error;
+mod explain;
 mod handle;
 mod input;
 mod matching;
@@ -36,10 +36,10 @@ pub mod tables;
 mod template_names;
 
 pub use bowline_deliveries::{DeliveryService, FieldProblem, TestSendAction};
-pub use chapters::TriggerHistorySource;
 pub use config::{Config, MatchingConfig};
 pub use endpoint_input::{EndpointChanges, EndpointHealth, EndpointInput, EndpointOutage, EndpointView};
 pub use error::{MissingTriggerResource, TriggerError};
+pub use explain::TriggerHistorySource;
 pub use handle::{
     Backtest, BacktestQuery, ConditionExplanation, ConditionState, DryRunEvent, DryRunTrigger,
     EndpointWithSecret, EventSummary, ExplainedComparison, Explanation, FiringCountBucket, Handle,

@@ -38,7 +38,7 @@ use bowline_causation::CausationJournal;
 use bowline_deliveries::RedisQueue;
 use bowline_deliveries::tables::JobStore;
 use bowline_runtime::{Clock, ShutdownSignal, background};
-use bowline_store::{LineStore, NotificationListenerState, StoreError, StreamGrowthBuffer};
+use bowline_store::{EventLogStore, NotificationListenerState, StoreError, StreamGrowthBuffer};
 use bowline_types::{StreamId, TenantId, Timestamp, public_tenant};
 use metrics::gauge;
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ const CLEANUP_BATCH_ROWS: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct MatchingContext {
     pub(crate) config: MatchingConfig,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) tables: Arc<dyn TriggerStore>,
     pub(crate) jobs: Arc<dyn JobStore>,
     redis: Option<RedisQueue>,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::tables::{BreakerKey, BreakerRecord, JobStore};
-use bowline_line::{EventLogHandle as Line, NodeAgentKeyError, NodeEventOutcome};
+use bowline_event_log::{EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
 use bowline_runtime::{RotatingKey, ShutdownSignal};
 use bowline_store::{Engine, StoreError};
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId};
@@ -47,7 +47,7 @@ const MICROS_PER_DAY: i64 = 24 * 60 * 60 * 1_000_000;
 /// The background task that disables failing endpoints and reports them.
 #[derive(Debug)]
 pub struct EndpointOutageMonitor {
-    line: Line,
+    line: EventLogHandle,
     engine: Engine,
     jobs: Arc<dyn JobStore>,
     seed: RotatingKey,
@@ -61,7 +61,7 @@ fn signing_seed(secret: &str) -> [u8; 32] {
 impl EndpointOutageMonitor {
     /// Creates the task for an event log. Notifications are signed with a key derived from `secret`. An
     /// endpoint is disabled after failing for `failing_days_max` days, or never if that is 0.
-    pub fn new(line: Line, secret: &Secret, failing_days_max: u64) -> Self {
+    pub fn new(line: EventLogHandle, secret: &Secret, failing_days_max: u64) -> Self {
         let seed =
             line.secrets_keys.derive(signing_seed(secret.reveal()), |key| signing_seed(&hex::encode(key)));
         let engine = line.store.engine();

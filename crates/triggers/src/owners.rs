@@ -9,9 +9,9 @@ use bowline_deliveries::tables::{JobStore, NewJob};
 use bowline_deliveries::{
     JobOwner, JobOwnerAuthorRevision, JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind,
 };
-use bowline_line::event_json;
+use bowline_event_log::event_json;
 use bowline_runtime::async_trait;
-use bowline_store::{Engine, LineStore, StoreError};
+use bowline_store::{Engine, EventLogStore, StoreError};
 use bowline_types::{Timestamp, parse_foreign, public_tenant};
 use bowline_ves::Payload;
 use serde_json::{Map, Value, json};
@@ -38,14 +38,14 @@ pub fn trigger_owner(trigger_id: Uuid) -> JobOwner {
 /// The job owner implementation for the triggers in a store.
 #[derive(Debug)]
 pub struct TriggerJobOwners {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     tables: Arc<dyn TriggerStore>,
     jobs: Arc<dyn JobStore>,
 }
 
 impl TriggerJobOwners {
     /// Creates the implementation for `store`.
-    pub fn new(store: &Arc<dyn LineStore>) -> Self {
+    pub fn new(store: &Arc<dyn EventLogStore>) -> Self {
         let engine = store.engine();
         let tables = tables::open(&engine);
         let jobs = bowline_deliveries::tables::open(&engine);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bowline_causation::CausationJournal;
 use bowline_deliveries::{ActionSettingsProcessor, RedisQueue};
 use bowline_runtime::{Clock, TaskSupervisor};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 
 use crate::{Config, Handle, matching};
 
@@ -14,7 +14,7 @@ use crate::{Config, Handle, matching};
 #[derive(Debug, Clone)]
 pub struct TriggerDependencies {
     /// The store that holds triggers, events and jobs.
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The rules for validating actions.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bowline_deliveries::DeliveryService;
 use bowline_runtime::async_trait;
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_subsystem::StoreMetricsCollector;
 use metrics::{counter, gauge};
 
@@ -17,7 +17,7 @@ use crate::tables::{match_totals, matched_events, unmatched_events};
 /// Refreshes the matching metrics from the store.
 #[derive(Debug)]
 pub(crate) struct MatchingStoreMetrics {
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) deliveries: DeliveryService,
     /// Whether this process runs matching.
     pub(crate) runs_matching: bool,

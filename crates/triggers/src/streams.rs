@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use bowline_store::{HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead, source_time};
+use bowline_store::{EventLogStore, HeadsQuery, ReadQuery, StoreError, StreamHead, source_time};
 use bowline_types::{StreamId, TenantId, Timestamp, public_tenant, source_chain};
 
 use crate::rules::RETRACTED_EVENT_TYPE;
@@ -24,7 +24,7 @@ const WRITE_DELAY_SECS: i64 = 10;
 
 /// The streams that an organization's triggers may apply to: the chains' streams and its own.
 pub(crate) async fn tenant_streams(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     tenant_id: TenantId,
 ) -> Result<Vec<StreamHead>, StoreError> {
     streams_for_tenants(store, BTreeSet::from([tenant_id])).await
@@ -32,7 +32,7 @@ pub(crate) async fn tenant_streams(
 
 /// Lists the chains' streams and the streams of the given organizations.
 pub(crate) async fn streams_for_tenants(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     mut tenants: BTreeSet<TenantId>,
 ) -> Result<Vec<StreamHead>, StoreError> {
     tenants.insert(public_tenant());
@@ -59,7 +59,7 @@ pub(crate) async fn streams_for_tenants(
 /// stream uses the chain's clock, and other streams use this process's. Returns `None` while a chain's time
 /// is unknown.
 pub(crate) async fn stream_watermark(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     stream: StreamId,
     now: Timestamp,
 ) -> Result<Option<i64>, StoreError> {
@@ -82,7 +82,7 @@ pub(crate) async fn stream_watermark(
 
 /// The time of a stream's last event, for a chain that has an event in every block. Returns `None` during a
 /// reorg.
-async fn last_event_time(store: &dyn LineStore, stream: StreamId) -> Result<Option<i64>, StoreError> {
+async fn last_event_time(store: &dyn EventLogStore, stream: StreamId) -> Result<Option<i64>, StoreError> {
     let Some(head) = store.head(stream).await? else { return Ok(None) };
     let last = store.read(ReadQuery::from(stream, head.head, 1)).await?.events.pop();
     let last = last.filter(|event| event.envelope.event_type != RETRACTED_EVENT_TYPE);

@@ -15,7 +15,9 @@ use bowline_deliveries::{
 };
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{Clock, Fact, MetricsHandle, NamedFinding, async_trait};
-use bowline_store::{Diagnostics, EncodedColumn, LineStore, Migration, StoreError, StoreSnapshot, is_json};
+use bowline_store::{
+    Diagnostics, EncodedColumn, EventLogStore, Migration, StoreError, StoreSnapshot, is_json,
+};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, FactSource, ProcessRole, Subsystem,
     SubsystemDependencies, SubsystemError, SubsystemTasks,
@@ -287,7 +289,7 @@ fn to_audit_fault(found: TriggerViolation) -> AuditFault {
 /// Reports the number of triggers and the depth of their job queue.
 #[derive(Debug)]
 struct TriggerQueueFactSource {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     triggers: Arc<dyn TriggerStore>,
     jobs: Arc<dyn JobStore>,
     clock: Arc<dyn Clock>,

@@ -87,7 +87,6 @@ pub struct Anchored {
     pub block_number: Option<u64>,
 }
 
-
 impl From<&Policy> for Pins {
     fn from(policy: &Policy) -> Self {
         Self { sequencer_keys: policy.sequencer_keys.clone(), roots: policy.roots.clone() }
@@ -102,7 +101,6 @@ pub struct Pins {
     /// Trusted Merkle roots. If empty, the roots in the proof file are used.
     pub roots: Vec<Hash>,
 }
-
 
 /// Returns the hash by which an approval refers to a document: the SHA-256 of its bytes.
 pub fn hash_of_document(content: &[u8]) -> Hash {

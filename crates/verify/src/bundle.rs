@@ -21,9 +21,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use self::content::BundleContentCheck;
-pub use self::format::{
-    Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash,
-};
+pub use self::format::{Anchor, Bundle, FORMAT, Manifest, ManifestStep, ProvenEvent, manifest_hash};
 pub use self::summary::Narrator;
 pub(crate) use self::summary::request_line;
 use crate::approval::Proven;

@@ -65,7 +65,9 @@ impl LineSplitter {
         if self.encoding.is_none() {
             match self.undecoded[..] {
                 [] | [_] | [_, _] => return Ok(Vec::new()),
-                [0, ..] | [_, 0, ..] => return Err(unreadable("it is binary, or UTF-16 without a byte order mark")),
+                [0, ..] | [_, 0, ..] => {
+                    return Err(unreadable("it is binary, or UTF-16 without a byte order mark"));
+                }
                 _ => {}
             }
             let (encoding, mark_bytes) = Encoding::for_bom(&self.undecoded).unwrap_or((UTF_8, 0));
@@ -81,7 +83,9 @@ impl LineSplitter {
         let mut text = String::with_capacity(capacity.unwrap_or_default());
         match decoder.decode_to_string_without_replacement(&bytes, &mut text, is_last).0 {
             DecoderResult::InputEmpty => Ok(text.into_bytes()),
-            DecoderResult::Malformed(..) | DecoderResult::OutputFull => Err(unreadable("it is not valid UTF-16")),
+            DecoderResult::Malformed(..) | DecoderResult::OutputFull => {
+                Err(unreadable("it is not valid UTF-16"))
+            }
         }
     }
 }

@@ -273,9 +273,7 @@ impl<W: Write> ExportWriter<W> {
     /// Writes the proof that the checkpoint includes an erasure event after the range, as one line of JSON.
     pub fn erasure_proof(&mut self, proof: &str) -> io::Result<()> {
         if !self.has_checkpoint || self.next_sequence <= self.sequence_end {
-            return Err(invalid_input(
-                "an erasure proof requires a checkpoint, and follows the last event",
-            ));
+            return Err(invalid_input("an erasure proof requires a checkpoint, and follows the last event"));
         }
         write!(self.line, "{{\"erasure_proof\":{proof}}}")?;
         self.write_line()

@@ -51,7 +51,6 @@ pub fn verify_export<R: BufRead>(
     }
 }
 
-
 /// Verifies an export of any size in bounded memory, one line at a time.
 pub struct ExportVerifier {
     pinned: TrustedKeys,

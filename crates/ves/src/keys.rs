@@ -107,10 +107,7 @@ pub struct SecretKey {
 impl SecretKey {
     /// Derives a key from a 32-byte seed (RFC 8032 §5.1.5). Every seed is valid.
     pub fn from_seed(seed: [u8; 32]) -> Self {
-        Self {
-            signing: SigningKey::from_bytes(&seed),
-            signer: Ed25519SignerBackend::from_seed(&seed),
-        }
+        Self { signing: SigningKey::from_bytes(&seed), signer: Ed25519SignerBackend::from_seed(&seed) }
     }
 
     /// Generates a key using the operating system's random number generator.

@@ -56,13 +56,9 @@ pub use check::{
 pub use commitment::{Commitment, CommitmentError};
 pub use encrypted::{EncryptedError, EncryptedPayload, Recipient};
 pub use envelope::{EVENT_TYPE_BYTES_MAX, Envelope, Malformed, Payload};
-pub use export::{
-    EXPORT_VERSION, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord,
-};
+pub use export::{EXPORT_VERSION, ExportHeader, ExportWriter, ExportedKey, SequencerKeyRecord};
 pub use export_error::ExportError;
-pub use export_lines::{
-    EXPORT_LINE_BYTES_MAX, ExportItem, ExportVerifier, verify_export,
-};
+pub use export_lines::{EXPORT_LINE_BYTES_MAX, ExportItem, ExportVerifier, verify_export};
 pub use export_report::{AMBIGUOUS_PAYLOAD, ERASED_PAYLOAD, ExportReport, UNPROVEN};
 pub use format::NewerFormat;
 pub use hash::{Hash, HexError, Signature};

@@ -92,14 +92,10 @@ pub struct Placement<'a> {
 }
 
 impl SequencerSigner {
-
     /// Signs a receipt for each placement. The receipts share attestations, so this costs little more than one
     /// signature per event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
-        self.seal_in_groups(
-            placements,
-            attestation::RECEIPTS_MAX,
-        )
+        self.seal_in_groups(placements, attestation::RECEIPTS_MAX)
     }
 
     /// Signs a receipt for each placement, identical to the one from [`Self::seal`]. A receipt's bytes do not

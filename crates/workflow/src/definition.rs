@@ -280,7 +280,6 @@ impl Definition {
             })
     }
 
-
     /// Whether a transition depends on the requester's manager or department.
     pub fn uses_affiliations(&self) -> bool {
         self.transitions.iter().any(|rule| rule.approvers.is_some())

@@ -67,7 +67,12 @@ impl CasperBenchResults {
             rate("cached JSON-RPC answers", self.rpc_per_sec, 10_000.0),
             // A Casper node allows 110 requests per second, of which a fifth is reserved for bursts.
             rate("JSON-RPC answers of the Casper node", self.uncached_per_sec, 80.0),
-            TargetCheck::at_most("slowdown of the line by 200 events a second beside it", slowed, "%", 10.0),
+            TargetCheck::at_most(
+                "slowdown of the event log by 200 events a second beside it",
+                slowed,
+                "%",
+                10.0,
+            ),
             TargetCheck::at_most("time until a reader has an event, p99", self.heard_p99_ms, "ms", 100.0),
         ]
     }
@@ -91,7 +96,7 @@ fn markdown(words: &str, found: &CasperBenchResults, checks: &[TargetCheck]) -> 
         ("memory after the last event", found.rss_mib, "MiB"),
         ("REST look-ups, p99", found.rest_p99_ms, "ms"),
         ("cached JSON-RPC answers, p99", found.rpc_p99_ms, "ms"),
-        ("the line's own intake", found.line_per_sec, "events a second"),
+        ("the event log's own intake", found.line_per_sec, "events a second"),
         ("events heard by the tenth that measures", found.heard_per_sec, "a second"),
     ] {
         writeln!(text, "| {what} | {value:.1} {unit} |")?;
@@ -115,7 +120,7 @@ mod tests {
             "| events in | 6100.0 a second | at least 5000 | met |",
             "| growth of the node's memory in their second half | 5.0 % | at most 10 | met |",
             "| cached JSON-RPC answers | 9000.0 a second | at least 10000 | missed |",
-            "| slowdown of the line by 200 events a second beside it | 5.0 % | at most 10 | met |",
+            "| slowdown of the event log by 200 events a second beside it | 5.0 % | at most 10 | met |",
             "| memory after the last event | 420.0 MiB |",
         ] {
             assert!(text.contains(row), "{row} in {text}");

@@ -256,11 +256,11 @@ fn markdown(
     writeln!(
         text,
         "- Chain: anvil on the same machine, pinned to one core, filled with `NewFeedback` of the current version; the endpoint alone: the \
-         same logs asked for in ranges of 50 blocks and parsed; on the line: decoded, signed, sequenced and durable in a \
+         same logs asked for in ranges of 50 blocks and parsed; in the event log: decoded, signed, sequenced and durable in a \
          new SQLite store, with the checkpoint; the peer: Ponder {PEER} with its own embedded database, one row an event, \
          from its start of indexing to its end"
     )?;
-    text.push_str("\n| logs | in a block | endpoint alone, logs/s | on the line, logs/s | ratio | Ponder, logs/s | to Ponder | peak MiB |\n");
+    text.push_str("\n| logs | in a block | endpoint alone, logs/s | in the event log, logs/s | ratio | Ponder, logs/s | to Ponder | peak MiB |\n");
     text.push_str("|---:|---:|---:|---:|---:|---:|---:|---:|\n");
     for (place, run) in runs.iter().enumerate() {
         let rate = run.logs as f64 / peer_secs;

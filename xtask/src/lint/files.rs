@@ -166,7 +166,7 @@ mod tests {
     fn paths_determine_the_language() {
         for (path, expected) in [
             ("sdk/agent/src/new.rs", Some(LintLanguage::Rust)),
-            ("crates/line/src/new.rs", None),
+            ("crates/event-log/src/new.rs", None),
             ("sdk/assemblyscript/assembly/new.ts", Some(LintLanguage::AssemblyScript)),
             ("console/src/new.tsx", None),
             ("console/src/new.js", Some(LintLanguage::TypeScript)),

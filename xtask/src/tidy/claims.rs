@@ -87,8 +87,8 @@ fn test_exists(name: &str, tree: &WorkingTree) -> bool {
 mod tests {
     use super::*;
 
-    const TEST: (&str, &str) = ("crates/line/tests/it/tail.rs", "async fn it_wakes(site: Site) {}\n");
-    const UNIT: (&str, &str) = ("crates/line/src/keys.rs", "fn places_are_given_back() {}\n");
+    const TEST: (&str, &str) = ("crates/event-log/tests/it/tail.rs", "async fn it_wakes(site: Site) {}\n");
+    const UNIT: (&str, &str) = ("crates/event-log/src/keys.rs", "fn places_are_given_back() {}\n");
 
     fn found(table: &str) -> Vec<String> {
         let text = format!("# Head\n\n| what | status | test |\n|---|---|---|\n{table}\n");

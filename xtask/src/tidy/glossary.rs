@@ -69,24 +69,22 @@ mod tests {
             (GLOSSARY, &text),
             ("crates/store/src/lib.rs", "/// A `Pledge`.\npub struct Lease {\n    epoch: u64,\n}\n"),
             ("crates/store/src/migrations/a.sql", "-- no pledges\nCREATE TABLE leases (name TEXT);\n"),
-            ("crates/line/src/lib.rs", "pub struct LineReader;\n"),
+            ("crates/event-log/src/lib.rs", "pub struct LineReader;\n"),
         ]);
         check(&tree).into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
     }
 
     #[test]
     fn qualified_and_unqualified_glossary_identifiers_are_resolved() {
-        let rows =
-            "| lease | `store::Lease`, `leases` |\n| epoch | `epoch` |\n| reader | `line::LineReader` |\n";
+        let rows = "| lease | `store::Lease`, `leases` |\n| epoch | `epoch` |\n| reader | `event-log::LineReader` |\n";
         assert_eq!(faults(rows), Vec::<String>::new());
     }
 
     #[test]
     fn missing_moved_or_comment_only_names_are_reported() {
-        let rows =
-            "| lease | `line::Lease` |\n| pledge | `Pledge` |\n| table | `pledges` |\n| part | `Leas` |\n";
+        let rows = "| lease | `event-log::Lease` |\n| pledge | `Pledge` |\n| table | `pledges` |\n| part | `Leas` |\n";
         let expected = [
-            "5: the code has no `line::Lease`",
+            "5: the code has no `event-log::Lease`",
             "6: the code has no `Pledge`",
             "7: the code has no `pledges`",
             "8: the code has no `Leas`",

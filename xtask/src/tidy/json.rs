@@ -67,8 +67,8 @@ let e: Value = json_value(t)?;
             let file = SourceFile { path: path.to_owned(), text: text.to_owned() };
             check_values(&file).into_iter().map(|finding| finding.line).collect()
         };
-        assert_eq!(lines("crates/line/src/tail.rs"), [1, 3, 4]);
-        for path in ["crates/line/tests/it/tail.rs", "crates/bench/src/chain.rs", "xtask/src/bench.rs"] {
+        assert_eq!(lines("crates/event-log/src/tail.rs"), [1, 3, 4]);
+        for path in ["crates/event-log/tests/it/tail.rs", "crates/bench/src/chain.rs", "xtask/src/bench.rs"] {
             assert!(lines(path).is_empty(), "{path}");
         }
     }

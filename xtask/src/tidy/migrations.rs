@@ -67,7 +67,9 @@ fn check(tree: &WorkingTree) -> Vec<TidyFinding> {
 fn check_compatibility(path: &str, sql: &str) -> Option<TidyFinding> {
     let raise = "or raise the storage level; see docs/development/releasing.md";
     if !path.ends_with(&format!("_min_{LEVEL_SCHEMA}.sql")) {
-        let fault = format!("the name does not end in `_min_{LEVEL_SCHEMA}`, so other builds of this level would stop");
+        let fault = format!(
+            "the name does not end in `_min_{LEVEL_SCHEMA}`, so other builds of this level would stop"
+        );
         return Some(TidyFinding::new(path, 1, fault, &format!("make it compatible and rename it, {raise}")));
     }
     let code = sql.lines().filter_map(|line| line.split("--").next());

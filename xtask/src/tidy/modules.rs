@@ -8,7 +8,7 @@ const SOURCES: &str = "crates/agents/src/";
 
 /// The modules from lowest to highest. A module may import only those listed before it.
 const MODULE_ORDER: &str = "config rare_events model store traces notices sandbox workbench host router tools native deployments \
-    services metrics profile cluster routes responses audit chapters checks listener subsystem lib";
+    services metrics profile cluster routes responses audit explain checks listener subsystem lib";
 
 pub(super) fn check_module_order(repo: &TidyInput) -> Vec<TidyFinding> {
     repo.tree.ending_with(".rs").flat_map(|file| check(&file.path, &file.text)).collect()

@@ -198,10 +198,10 @@ mod tests {
 
     #[test]
     fn file_without_a_header_is_reported() {
-        let found = check_header(&file("crates/line/src/tail.rs", "use std::fmt;\n//! late\n")).unwrap();
+        let found = check_header(&file("crates/event-log/src/tail.rs", "use std::fmt;\n//! late\n")).unwrap();
         assert_eq!(
             found.to_string().split(';').next(),
-            Some("crates/line/src/tail.rs:1: the file does not open with `//!`")
+            Some("crates/event-log/src/tail.rs:1: the file does not open with `//!`")
         );
         assert!(check_header(&file("a.rs", "")).is_some());
         assert!(check_header(&file("a.rs", "//! What it is for.\n")).is_none());

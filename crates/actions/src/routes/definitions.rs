@@ -9,8 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use bowline_causation::calls::ActionCallService as _;
 use bowline_http::{
-    ApiError, ItemResponse, JsonBody, ListResponse, OrganizationPrincipal, PathParams, QuotaDemand,
-    data,
+    ApiError, ItemResponse, JsonBody, ListResponse, OrganizationPrincipal, PathParams, QuotaDemand, data,
 };
 use bowline_store::Permission;
 use serde::{Deserialize, Serialize};
@@ -201,10 +200,11 @@ pub(super) async fn put_settings(
     let tenant_id = member.require_single_organization(Permission::Admin)?;
     let engine = &state.service.engine;
     let settings = ActionSettings { inline_contract_calls: request.inline_contract_calls };
-    if settings.inline_contract_calls && let Some(action) = actions::list(engine, tenant_id)
-        .await?
-        .iter()
-        .find(|action| action.definition.is_approved_contract_call())
+    if settings.inline_contract_calls
+        && let Some(action) = actions::list(engine, tenant_id)
+            .await?
+            .iter()
+            .find(|action| action.definition.is_approved_contract_call())
     {
         return Err(ApiError::field(
             "inline_contract_calls",

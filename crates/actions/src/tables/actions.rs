@@ -50,7 +50,6 @@ impl StoredAction {
         }
     }
 
-
     /// Describes this action for the check that keeps other senders away from its destination. Returns `None` unless it
     /// requires approval or belongs to a guarded MCP server.
     pub(crate) fn to_protecting_action(&self) -> Option<ApprovalRequiredAction> {

@@ -22,7 +22,7 @@ use bowline_cluster::{
     AgentMove, AgentWorkload, Cluster, ClusterSettings, EventLogLocation, NodeClusterStatus, NodeLoad,
     RebalanceStrategy, ReplayReport, WorkloadError,
 };
-use bowline_line::EventLogHandle as Line;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::{ShutdownSignal, TaskSupervisor, async_trait, compute};
 use bowline_types::Secret;
 use tokio::time::{sleep, timeout};
@@ -75,7 +75,7 @@ struct Inner {
 pub(crate) struct MemberOptions {
     pub(crate) config: Config,
     pub(crate) settings: ClusterSettings,
-    pub(crate) line: Line,
+    pub(crate) line: EventLogHandle,
     pub(crate) dir: PathBuf,
     pub(crate) secret: Secret,
     pub(crate) secret_file: PathBuf,

@@ -71,7 +71,7 @@ impl AgentHostHandle {
         let agent = Arc::clone(agent);
         let compile_lock = Arc::clone(&self.0.loader.compile_lock);
         self.0.loader.runtime.spawn(async move {
-            let _turn = compile_lock.lock().await;
+            let _guard = compile_lock.lock().await;
             let compiled = compile_detached(move || {
                 let code = store.code(&hash).map_err(|error| error.to_string())?;
                 sandbox.compile_module(&code).map_err(|error| error.to_string())

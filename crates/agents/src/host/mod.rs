@@ -47,7 +47,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bowline_cluster::Cluster;
-use bowline_line::EventLogHandle as Line;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::Clock;
 
 pub(crate) use self::agent::Agent;
@@ -78,7 +78,7 @@ pub(crate) struct AgentHostHandle(Arc<Inner>);
 /// The dependencies of a [`AgentHostHandle`].
 pub(crate) struct HostDependencies {
     pub(crate) config: Config,
-    pub(crate) line: Line,
+    pub(crate) line: EventLogHandle,
     pub(crate) sandbox: Sandbox,
     pub(crate) store: AgentStore,
     pub(crate) registry: AgentRegistry,
@@ -112,7 +112,7 @@ impl AgentHostHandle {
         &self.0.dependencies.line.clock
     }
 
-    pub(crate) fn line(&self) -> &Line {
+    pub(crate) fn line(&self) -> &EventLogHandle {
         &self.0.dependencies.line
     }
 

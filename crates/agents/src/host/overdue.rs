@@ -34,7 +34,7 @@ impl AgentHostHandle {
             let micros =
                 u64::try_from(self.clock().now().micros().saturating_sub(oldest.created_at.micros()));
             check(
-                format_args!("an event about agents has been waiting for the line"),
+                format_args!("an event about agents has been waiting for the event log"),
                 micros.ok().map(Duration::from_micros),
             );
         }

@@ -102,17 +102,17 @@ impl RunQueue {
                 self.changed.notify_one();
                 return None;
             }
-            let passage = match lines.is_closed || lines.events.is_empty() {
+            let gate_status = match lines.is_closed || lines.events.is_empty() {
                 true => GateStatus::Closed(None),
                 false => gate.status(Instant::now()),
             };
-            if let Some(agent) = lines.take(passage == GateStatus::Open) {
+            if let Some(agent) = lines.take(gate_status == GateStatus::Open) {
                 return Some(agent);
             }
             if lines.is_closed {
                 return None;
             }
-            let time = match passage {
+            let time = match gate_status {
                 GateStatus::Closed(known) => known,
                 GateStatus::Open => None,
             };

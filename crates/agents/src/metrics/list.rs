@@ -307,7 +307,7 @@ fn bowline_metrics(snapshot: &MetricsSnapshot) -> Vec<UnlabeledMetric> {
         gauge_metric(
             &["bowline_agents_stored_notices"],
             Count,
-            "Events waiting to be appended to the line",
+            "Events waiting to be appended to the event log",
             snapshot.stored_notices as f64,
         ),
         counter_metric(

@@ -67,7 +67,7 @@ pub struct Manifest {
     pub supervision: SupervisionPolicy,
     /// The number of instances, each with its own mailbox.
     pub scaling: ScalingSettings,
-    /// Whether the agent's messages are recorded as events on the line, so that its conversations can be proven.
+    /// Whether the agent's messages are recorded as events in the event log, so that its conversations can be proven.
     pub audit: bool,
     /// Offers the agent as a tool of the node's MCP server.
     #[serde(skip_serializing_if = "Option::is_none")]

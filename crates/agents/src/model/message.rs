@@ -215,7 +215,7 @@ pub struct MessageDraft {
     /// The message's priority.
     #[serde(default)]
     pub priority: MessagePriority,
-    /// Whether this message, and those it causes in its conversation, are recorded as signed events on the line. A manifest can also
+    /// Whether this message, and those it causes in its conversation, are recorded as signed events in the event log. A manifest can also
     /// enable this.
     #[serde(default)]
     pub audit: bool,

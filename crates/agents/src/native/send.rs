@@ -156,7 +156,6 @@ impl SendToAgentAction {
         }
     }
 
-
     /// Whether a wildcard in the receiver's `events` has matched an event that would put the subscription in
     /// a feedback loop.
     async fn is_feedback_loop(&self, request: &ActionRequest) -> Result<bool, ActionError> {
@@ -190,4 +189,3 @@ impl SendToAgentAction {
         Ok((is_message || is_own) && !manifest.events.contains(&envelope.event_type))
     }
 }
-

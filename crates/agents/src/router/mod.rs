@@ -115,7 +115,7 @@ impl AgentMessageRouter {
         registry: AgentRegistry,
         store: AgentStore,
         traces: MessageTraceBuffer,
-        line: &bowline_line::EventLogHandle,
+        line: &bowline_event_log::EventLogHandle,
         config: &Config,
     ) -> Self {
         Self(Arc::new(Inner {

@@ -430,4 +430,3 @@ fn apply_manifest_patch(manifest: Manifest, patch: Option<Map<String, Value>>) -
     json_patch::merge(&mut merged, &Value::Object(patch));
     serde_json::from_value(merged).map_err(|error| ApiError::field("manifest_patch", error))
 }
-

@@ -191,7 +191,6 @@ impl Sandbox {
 }
 
 impl AgentModule {
-
     /// The SHA-256 value of the code as it was deployed.
     pub(crate) fn code_hash(&self) -> Hash {
         match &self.code {

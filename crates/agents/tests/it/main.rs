@@ -8,9 +8,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod admission;
+mod event_log;
 mod laws;
 mod life;
-mod line;
 mod rig;
 mod seeds;
 mod state;

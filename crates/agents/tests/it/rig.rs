@@ -13,12 +13,12 @@ use base64::engine::general_purpose::STANDARD;
 use bowline_agents::{AgentSubsystem, Config};
 use bowline_conformance::events::signer;
 use bowline_conformance::within_deadline;
+use bowline_event_log::{EventLogHandle, EventLogService};
 use bowline_http::{
     AccessConfig, AccessControl, AuthConfig, AuthMode, HttpServer, ServerLimits, with_common_middleware,
 };
-use bowline_line::{EventLogHandle, EventLogService};
 use bowline_runtime::{Clock, ShutdownSignal, TaskSupervisor, install_metrics};
-use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{EventLogStore, SqliteConfig, SqliteStore};
 use bowline_subsystem::{KeyFileError, KeyFiles, Subsystem as _, SubsystemDependencies, SubsystemTasks};
 use bowline_types::{Limits, Secret, TenantId};
 use reqwest::{Client, Method};
@@ -64,7 +64,7 @@ pub(crate) struct AgentTestEnvironment {
 }
 
 impl AgentTestEnvironment {
-    pub(crate) async fn with_store(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) async fn with_store(store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> Self {
         Self::in_folder(tempfile::tempdir().unwrap(), store, clock).await
     }
 
@@ -75,12 +75,12 @@ impl AgentTestEnvironment {
         Self::in_folder(folder, Arc::new(store), clock).await
     }
 
-    async fn in_folder(folder: TempDir, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+    async fn in_folder(folder: TempDir, store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> Self {
         let signer = signer();
         let public_key = signer.key.public().to_bytes();
         store.register_sequencer_key(signer.sequencer_id, public_key, clock.now()).await.unwrap();
-        let dependencies = bowline_line::EventLogDependencies { store, signer, clock, payloads: None };
-        let (service, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+        let dependencies = bowline_event_log::EventLogDependencies { store, signer, clock, payloads: None };
+        let (service, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
         service.spawn(&TaskSupervisor::new(ShutdownSignal::new()));
         Self { line, tenant_id: TenantId::random(), folder }
     }

@@ -20,7 +20,7 @@ pub struct AnchorRoutes {
     /// The anchoring API.
     pub anchors: AnchorHandle,
     /// The event log whose commitments are anchored.
-    pub line: bowline_line::EventLogHandle,
+    pub line: bowline_event_log::EventLogHandle,
 }
 
 /// Returns the routes and their OpenAPI description, which requires no state.

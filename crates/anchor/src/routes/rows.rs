@@ -5,10 +5,10 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::commitment_json;
 use bowline_http::{
     ApiError, PathParams, Principal, QueryStringParams, ResponseBudget, readable_commitment, schemas,
 };
-use bowline_line::commitment_json;
 use bowline_store::Permission;
 use bowline_types::{BatchId, EvmAddress, EvmHash, StoreId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};

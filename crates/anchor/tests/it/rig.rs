@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bowline_anchor::tables::{AnchorFilter, AnchorRow, AnchorSendState, AnchorStore};
 use bowline_anchor::{AnchorDependencies, AnchorHandle, AnchorService, AnchorStageObserver, Config};
-use bowline_line::{CommitRange, CommitmentService};
+use bowline_event_log::{CommitRange, CommitmentService};
 use bowline_runtime::{ShutdownSignal, SystemClock};
 use bowline_store::{
-    CommitmentOrigin, CommitmentRecord, LineStore, SqliteConfig, SqliteStore, VerifiedBatch,
+    CommitmentOrigin, CommitmentRecord, EventLogStore, SqliteConfig, SqliteStore, VerifiedBatch,
 };
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, sign_envelope};
@@ -22,7 +22,7 @@ use crate::support::{AnchorContractFixture, KEYS, poll_until_some};
 /// The components of an anchoring test.
 pub(crate) struct AnchorFixture {
     pub(crate) chain: AnchorContractFixture,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) config: Config,
     _folder: Option<TempDir>,
 }
@@ -60,7 +60,7 @@ impl AnchorFixture {
     }
 
     /// Creates a fixture on a store that the test has opened.
-    pub(crate) fn with_store(chain: AnchorContractFixture, store: Arc<dyn LineStore>) -> AnchorFixture {
+    pub(crate) fn with_store(chain: AnchorContractFixture, store: Arc<dyn EventLogStore>) -> AnchorFixture {
         let config = Config {
             rpc_url: Some(Secret::new(chain.anvil.url())),
             contract: Some(chain.contract.to_string()),
@@ -102,7 +102,7 @@ impl AnchorFixture {
         self.store.append(batch, Arc::new(signer), Timestamp::from_micros(0)).await.unwrap();
     }
 
-    pub(crate) fn line(&self) -> Arc<dyn LineStore> {
+    pub(crate) fn line(&self) -> Arc<dyn EventLogStore> {
         Arc::clone(&self.store)
     }
 

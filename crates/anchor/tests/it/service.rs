@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bowline_anchor::tables::{AnchorSendOrigin, AnchorSendState};
 use bowline_anchor::{AnchorContractKind, AnchorDependencies, AnchorProgress};
-use bowline_line::CorrectionRequest;
+use bowline_event_log::CorrectionRequest;
 use bowline_runtime::{Clock, SystemClock};
 use bowline_types::Timestamp;
 

@@ -82,7 +82,7 @@ async fn list(
     QueryStringParams(query): QueryStringParams<AuditTrailPageQuery>,
 ) -> Result<Json<PagedListResponse<AuditTrailEntry>>, ApprovalApiError> {
     caller.require_read_all()?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let limit = limit(query.limit)?;
     budget.reserve(limit * ENTRY_BYTES_ESTIMATE).await?;
     let (lines, next) = service.audit_trail(caller.tenant_id, query.cursor, limit).await?;
@@ -114,7 +114,7 @@ async fn of_instance(
     budget: ResponseBudget,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<Json<FullListResponse<AuditTrailEntry>>, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(HISTORY_BYTES).await?;
     Ok(full_list_response(service.approval_audit_trail(&caller, id).await?))
 }
@@ -176,7 +176,7 @@ async fn export(
     QueryStringParams(query): QueryStringParams<AuditTrailExportQuery>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
     caller.require_read_all()?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     if query.delimiter.is_some() && !matches!(query.format, AuditExportFormat::Excel) {
         return Err(ApprovalApiError::invalid_field("delimiter", "requires `format=excel`"));
     }
@@ -219,7 +219,7 @@ async fn verified(
     PathParams(id): PathParams<Uuid>,
 ) -> ApprovalApiResult<ProofVerificationResponse> {
     caller.require_read_all()?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(HISTORY_BYTES).await?;
     verify_proof(&service, &caller, serialize_proof(&service.prove(&caller, id, false).await?)?).await
 }
@@ -269,7 +269,7 @@ async fn of_event(
     access: AccessControl,
     PathParams(number): PathParams<u64>,
 ) -> ApprovalApiResult<EventProof> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let (event, answer) = service.prove_event(&caller, number).await?;
     let proof = ApprovalEventInclusionProof {
         sequence_number: answer.sequence_number,

@@ -98,7 +98,7 @@ async fn status(
     access: AccessControl,
     Extension(chain): CasperClientExtension,
 ) -> ApprovalApiResult<CasperConnectionStatus> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
     let chain = require_chain(chain)?;
     let newest = chain.latest_block_time().await;
     let problem = newest.as_ref().err().map(CasperRpcCallError::to_string);
@@ -132,7 +132,7 @@ async fn deploy(
     Extension(chain): CasperClientExtension,
     PathParams(hash): PathParams<Hash>,
 ) -> ApprovalApiResult<CasperDeployResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
     budget.reserve(DEPLOY_BYTES).await?;
     let params = json!({ "deploy_hash": hash.to_string() });
     Ok(success_response(CasperDeployResponse(require_chain(chain)?.read("info_get_deploy", params).await?)))
@@ -165,7 +165,7 @@ async fn account(
     Extension(chain): CasperClientExtension,
     PathParams(key): PathParams<String>,
 ) -> ApprovalApiResult<CasperAccountResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
     let key = PublicKey::from_hex(&key)
         .map_err(|error| ApprovalApiError::invalid_field("key", error.to_string()))?;
     let params = json!({ "purse_identifier": { "main_purse_under_public_key": key } });
@@ -199,7 +199,7 @@ async fn record(
     Extension(chain): CasperClientExtension,
     PathParams(number): PathParams<String>,
 ) -> ApprovalApiResult<ContractRecord> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
     let (chain, contract) = require_contract(chain)?;
     if number.is_empty() || number.len() > DIGITS_MAX || !number.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(ApprovalApiError::invalid_field("number", "is not a valid registration number"));
@@ -227,7 +227,7 @@ async fn record_count(
     access: AccessControl,
     Extension(chain): CasperClientExtension,
 ) -> ApprovalApiResult<CasperRecordCountResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, caller.tenant_id).await?;
     let (chain, contract) = require_contract(chain)?;
     Ok(success_response(CasperRecordCountResponse { count: chain.record_count(&contract).await? }))
 }

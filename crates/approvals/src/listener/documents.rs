@@ -82,7 +82,7 @@ async fn list(
     access: AccessControl,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<Json<FullListResponse<NamedDocument>>, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let documents = service.instance(&caller, id).await?.documents.into_iter();
     let named = |(name, Document { sha256, bytes })| NamedDocument { name, sha256, bytes };
     Ok(full_list_response(documents.map(named).collect()))
@@ -113,7 +113,7 @@ async fn add(
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let (name, content) = upload::read_upload(&headers, name, body).await?;
     Ok(success_response(Approval::detailed(
         &caller,
@@ -134,7 +134,7 @@ async fn document(
     budget: ResponseBudget,
     PathParams((id, sha256)): PathParams<(Uuid, Hash)>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(DOCUMENT_BYTES).await?;
     let content = service.document(&caller, id, sha256).await?;
     let headers =

@@ -99,7 +99,7 @@ async fn start(
     headers: HeaderMap,
     JsonBody(NewApproval { workflow_id, title, data, assigned_customer_id }): JsonBody<NewApproval>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let new = NewApprovalInstance { workflow_id, title, data };
     if let Some(customer) = assigned_customer_id {
         service.check_new_customer(&caller, &new, customer).await?;
@@ -132,7 +132,7 @@ async fn one(
     budget: ResponseBudget,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(APPROVAL_RESPONSE_BYTES).await?;
     let instance = service.instance(&caller, id).await?;
     let blocked_reason = service.blocked_reason(caller.tenant_id, &instance).await?;
@@ -164,7 +164,7 @@ async fn allowed(
     access: AccessControl,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<Json<FullListResponse<AllowedTransition>>, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let instance = service.instance(&caller, id).await?;
     let caller = service.with_customer_rights(&caller, &instance).await?;
     Ok(full_list_response(caller.allowed_transitions(&instance)))
@@ -225,7 +225,7 @@ async fn decide(
         DecisionRequest,
     >,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let action = Action::Transition { to_state, comment };
     let version = if_match.or(version)?;
     match (wallet_signature, passkey) {
@@ -284,7 +284,7 @@ async fn text_for_wallet(
     if_match: IfMatch,
     JsonBody(UnsignedDecision { to_state, comment, version }): JsonBody<UnsignedDecision>,
 ) -> ApprovalApiResult<WalletSigningMessage> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let action = Action::Transition { to_state, comment };
     let (public_key, text) =
         service.wallet_signing_text_at_version(&caller, id, action, if_match.or(version)?).await?;
@@ -303,7 +303,7 @@ async fn withdraw(
     PathParams(id): PathParams<Uuid>,
     _: EmptyJsonBody,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     apply_action(&service, &caller, id, Action::Withdraw).await
 }
 
@@ -320,7 +320,7 @@ async fn withdraw_one(
     PathParams((id, number)): PathParams<(Uuid, u64)>,
     _: EmptyJsonBody,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let instance = service.instance_at_version(&caller, id, None).await?;
     match instance.vote_of(caller.actor.id).is_some_and(|vote| vote.number == number) {
         true => Ok(success_response(Approval::detailed(
@@ -355,7 +355,7 @@ async fn change(
     if_match: IfMatch,
     JsonBody(ApprovalDataUpdate { data, version }): JsonBody<ApprovalDataUpdate>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     apply_action_at_version(
         &service,
         &caller,
@@ -380,7 +380,7 @@ async fn change_by_patch(
     data: JsonBody<ApprovalDataUpdate>,
 ) -> ApprovalApiResult<Approval> {
     if data.0.data.is_none() {
-        let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+        let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
         let instance = service.instance_at_version(&caller, id.0, if_match.or(data.0.version)?).await?;
         return Ok(success_response(Approval::detailed(&caller, instance)));
     }
@@ -412,7 +412,7 @@ async fn assign(
     PathParams(id): PathParams<Uuid>,
     JsonBody(assignment): JsonBody<AssignmentRequest>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let action = match assignment {
         AssignmentRequest { user_id: Some(person), role: None } => {
             let found = service.person(caller.tenant_id, person).await?;
@@ -452,7 +452,7 @@ async fn comment(
     PathParams(id): PathParams<Uuid>,
     JsonBody(CommentRequest { text }): JsonBody<CommentRequest>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     apply_action(&service, &caller, id, Action::Comment { text }).await
 }
 
@@ -468,7 +468,7 @@ async fn submit(
     PathParams(id): PathParams<Uuid>,
     RawBody(event): RawBody,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let event = std::str::from_utf8(&event)
         .map_err(|_| ApprovalApiError::invalid_field("event", "is not valid UTF-8 text"))?;
     Ok(success_response(Approval::detailed(&caller, service.submit_signed_event(&caller, id, event).await?)))

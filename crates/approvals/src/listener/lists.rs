@@ -156,7 +156,7 @@ pub(super) async fn list(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<ApprovalListParams>,
 ) -> ApprovalListResult {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(LIST_BYTES).await?;
     let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     find_page(&service, &caller, place, build_list_query(&query, &caller)?, build_row_filter(&query)?).await
@@ -173,7 +173,7 @@ async fn inbox(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<ApprovalListParams>,
 ) -> ApprovalListResult {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(LIST_BYTES).await?;
     let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     find_page(
@@ -232,7 +232,7 @@ async fn of_user(
     PathParams(user): PathParams<AgentId>,
     QueryStringParams(query): QueryStringParams<UserApprovalsQuery>,
 ) -> ApprovalListResult {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(LIST_BYTES).await?;
     let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     let listing = ApprovalListQuery {
@@ -282,7 +282,7 @@ async fn search(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<ApprovalSearchQuery>,
 ) -> ApprovalListResult {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(LIST_BYTES).await?;
     let ApprovalSearchQuery { cursor, page, limit, status, requester_id, customer_id, approver_id } = query;
     let place = PageRequest::new(cursor, page, limit)?;

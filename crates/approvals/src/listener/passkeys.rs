@@ -242,7 +242,7 @@ async fn enrol(
     access: AccessControl,
     JsonBody(given): JsonBody<PasskeyEnrolment>,
 ) -> ApprovalApiResult<PasskeyList> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let PasskeyEnrolment { name, passkey, expires_at, assertion, endorsement } = given;
     service.enrol_passkey(&caller, NewPasskey { name, passkey, expires_at, assertion, endorsement }).await?;
     passkey_list_response(&service, &caller, caller.actor.id).await
@@ -334,7 +334,7 @@ async fn begin_decision(
     if_match: IfMatch,
     JsonBody(UnsignedDecision { to_state, comment, version }): JsonBody<UnsignedDecision>,
 ) -> ApprovalApiResult<PasskeyDecisionChallenge> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let rp_id = service.relying_party()?.id;
     let action = Action::Transition { to_state, comment };
     let DecisionChallenge { challenge, nonce, expires_at } =

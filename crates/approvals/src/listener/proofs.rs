@@ -29,7 +29,7 @@ use crate::api_error::ApprovalApiError;
 use crate::caller::Caller;
 use crate::instance::Instance;
 use crate::objects::objects;
-use crate::proof::{ApprovalProofDocument, ProvenAction, Pins, hash_of_document, verify};
+use crate::proof::{ApprovalProofDocument, Pins, ProvenAction, hash_of_document, verify};
 use crate::registration::{Registration, ShownRegistration};
 use crate::service::{ApprovalRowFilter, ApprovalService, HISTORY_BYTES_MAX};
 use crate::tables::ApprovalListQuery;
@@ -135,7 +135,7 @@ async fn list(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<ProofListQuery>,
 ) -> Result<Json<PagedListResponse<ProofListEntry>>, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(LIST_BYTES).await?;
     let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     let listing = ApprovalListQuery {
@@ -170,7 +170,7 @@ pub(super) async fn prove(
     id: Uuid,
     commits: bool,
 ) -> ApprovalApiResult<ApprovalProofDocument> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(HISTORY_BYTES).await?;
     Ok(success_response(service.prove(caller, id, commits).await?))
 }
@@ -209,7 +209,7 @@ async fn file(
     budget: ResponseBudget,
     PathParams(id): PathParams<Uuid>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(HISTORY_BYTES).await?;
     let text = serialize_proof(&service.prove(&caller, id, false).await?)?;
     let headers = [
@@ -225,7 +225,7 @@ async fn file(
 struct ProofQuery {
     /// `signed` or `witnessed`: add a checkpoint that includes the proof's commitments.
     #[param(value_type = Option<String>, pattern = "^(signed|witnessed)$")]
-    checkpoint: Option<bowline_line::CheckpointKind>,
+    checkpoint: Option<bowline_event_log::CheckpointKind>,
 }
 
 /// Commit any uncommitted events and return the proof.
@@ -294,7 +294,7 @@ async fn check(
         let message = "the proof is too large to verify on the server; use `bowline verify approval`";
         return Err(ApprovalApiError::new(413, "PAYLOAD_TOO_LARGE", message));
     }
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     verify_proof(
         &service,
         &caller,
@@ -399,7 +399,7 @@ async fn check_documents(
     access: AccessControl,
     JsonBody(DocumentComparisonRequest { proof_hash, documents }): JsonBody<DocumentComparisonRequest>,
 ) -> ApprovalApiResult<DocumentComparisonResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let instance = service.find_by_fingerprint(&caller, proof_hash).await?;
     let compared = compute(move || compare_documents(&instance, documents)).await;
     compared

@@ -55,7 +55,7 @@ async fn submit(
     if_match: IfMatch,
     JsonBody(StepReasonBody { comment, version }): JsonBody<StepReasonBody>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let reason = StepReasonBody { comment, version: if_match.or(version)? };
     let instance = service.instance_at_version(&caller, id, reason.version).await?;
     let instance =
@@ -91,7 +91,7 @@ async fn resubmit(
     if_match: IfMatch,
     JsonBody(ResubmissionRequest { data, comment, version }): JsonBody<ResubmissionRequest>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let version = if_match.or(version)?;
     let mut instance =
         Box::pin(service.act_at_version(&caller, id, Action::Resubmit { data }, version)).await?;

@@ -311,7 +311,7 @@ async fn add(
     access: AccessControl,
     JsonBody(new): JsonBody<NewPersonBody>,
 ) -> Result<(StatusCode, Json<SuccessResponse<FullPersonProfile>>), ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
     let NewPersonBody { login, name, roles, password, public_key, manager_id, department, email } = new;
     let new = NewPerson { login, name, roles, password, public_key };
@@ -338,7 +338,7 @@ async fn change(
     if_match: IfMatch,
     JsonBody(new): JsonBody<PersonChangeBody>,
 ) -> ApprovalApiResult<FullPersonProfile> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
     let PersonChangeBody { name, roles, is_active, password, manager_id, department, email, version } = new;
     let new = PersonChange { name, roles, is_active, password };

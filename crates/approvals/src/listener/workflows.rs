@@ -194,7 +194,7 @@ async fn list(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<WorkflowListQuery>,
 ) -> Result<Json<PagedListResponse<WorkflowResponse>>, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let place = PageRequest::new(query.cursor, query.page, query.limit)?;
     budget.reserve(place.limit * WORKFLOW_BYTES).await?;
     let listing = ApprovalListQuery {
@@ -251,7 +251,7 @@ async fn stats(
     caller: Caller,
     access: AccessControl,
 ) -> ApprovalApiResult<ApprovalStatusCounts> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let counts: BTreeMap<String, u64> = service.counts(&caller).await?.into_iter().collect();
     let of = |statuses: &[&str]| -> u64 { statuses.iter().filter_map(|status| counts.get(*status)).sum() };
     Ok(success_response(ApprovalStatusCounts {
@@ -298,7 +298,7 @@ async fn check(
     access: AccessControl,
     WorkflowTemplateBody(definition): WorkflowTemplateBody,
 ) -> ApprovalApiResult<WorkflowValidationResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let problems = service.workflow_problems(caller.tenant_id, &definition).await?;
     let warnings = service.workflow_warnings(caller.tenant_id, None, &definition).await?;
     let inferred_outcomes = if problems.is_empty() { definition.inferred_outcomes() } else { Vec::new() };
@@ -323,7 +323,7 @@ async fn check_publication(
     access: AccessControl,
     WorkflowTemplateBody(definition): WorkflowTemplateBody,
 ) -> ApprovalApiResult<WriteCheck> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     service.check_publication(&caller, definition).await?;
     Ok(success_response(WriteCheck::default()))
 }
@@ -339,7 +339,7 @@ async fn publish(
     access: AccessControl,
     WorkflowTemplateBody(definition): WorkflowTemplateBody,
 ) -> Result<(StatusCode, Json<SuccessResponse<WorkflowResponse>>), ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     Ok((StatusCode::CREATED, publish_after(&service, &caller, None, definition).await?))
 }
 
@@ -356,7 +356,7 @@ async fn publish_next(
     if_match: IfMatch,
     WorkflowTemplateBody(definition): WorkflowTemplateBody,
 ) -> ApprovalApiResult<WorkflowResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let before = service.workflow_to_edit(&caller, id, if_match.or(None)?).await?;
     publish_after(&service, &caller, Some(before), definition).await
 }
@@ -407,7 +407,7 @@ async fn change(
     if_match: IfMatch,
     JsonBody(mut changes): JsonBody<Map<String, Value>>,
 ) -> ApprovalApiResult<WorkflowResponse> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let has_status = changes.contains_key("status");
     match changes.remove("status") {
         None => {}

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bowline_deliveries::tables::{BreakerSettings, NewJob};
 use bowline_deliveries::{JobOwnerChanges, JobOwnerRecord, JobOwners, OwnerKind};
 use bowline_runtime::async_trait;
-use bowline_store::{Engine, LineStore, StoreError};
+use bowline_store::{Engine, EventLogStore, StoreError};
 use bowline_types::{AgentId, EventId, TenantId};
 use serde_json::Value;
 use uuid::Uuid;
@@ -35,7 +35,7 @@ pub(crate) struct NotificationJobOwnerLookup {
 }
 
 impl NotificationJobOwnerLookup {
-    pub(crate) fn new(store: &Arc<dyn LineStore>) -> Self {
+    pub(crate) fn new(store: &Arc<dyn EventLogStore>) -> Self {
         Self { engine: store.engine(), looked_up: Mutex::default() }
     }
 

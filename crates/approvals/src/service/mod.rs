@@ -48,7 +48,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bowline_causation::CausationJournal;
 use bowline_deliveries::ActionSettingsProcessor;
-use bowline_line::{AppendError, EventLogHandle, NodeAgentKeyError, own_key_id};
+use bowline_event_log::{AppendError, EventLogHandle, NodeAgentKeyError, own_key_id};
 use bowline_runtime::{OpaqueArc, RotatingKey, SecretsKeys};
 use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};

@@ -5,7 +5,7 @@
 
 use bowline_causation::AutomationRegistry;
 use bowline_causation::call::bound_call;
-use bowline_line::NodeEventOutcome;
+use bowline_event_log::NodeEventOutcome;
 use bowline_store::StoreError;
 use bowline_types::TenantId;
 use bowline_ves::{Draft, Rejection};

@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_causation::restores;
-use bowline_line::{
+use bowline_event_log::{
     CheckpointError, CheckpointKind, CommitError, CommitRange, CommittedEventProof, ProveError, event_json,
 };
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
@@ -98,10 +98,7 @@ impl ApprovalService {
             .await
             .map_err(CheckpointError::into_response)
         {
-            Ok(checkpoint) => Ok(ApprovalProofDocument {
-                checkpoint: Some(checkpoint),
-                ..proof
-            }),
+            Ok(checkpoint) => Ok(ApprovalProofDocument { checkpoint: Some(checkpoint), ..proof }),
             Err(Ok((code, message))) => Err(ApprovalApiError::new(
                 if code == Code::SubsystemDisabled { 501 } else { 503 },
                 code.as_str(),

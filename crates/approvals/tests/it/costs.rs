@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bowline_approvals::{ApprovalService, ApprovalsProjection, Config, approvals_stream};
 use bowline_conformance::events::signer;
 use bowline_conformance::{TestDatabase, TestEngine};
-use bowline_line::{EventLogDependencies, EventLogService};
+use bowline_event_log::{EventLogDependencies, EventLogService};
 use bowline_projection::Projection as _;
 use bowline_runtime::Clock;
-use bowline_store::{LineStore, ReadQuery};
+use bowline_store::{EventLogStore, ReadQuery};
 use bowline_types::Secret;
 
 use crate::rig::{APPROVED, ApprovalsFixture};
@@ -67,10 +67,10 @@ pub(crate) async fn inbox_reads_one_page_among_100000_open_approvals(database: A
     insert_approval_copies(&database).await;
 
     let clock = Arc::clone(&rig.clock) as Arc<dyn Clock>;
-    let read_inbox = |store: Arc<dyn LineStore>| async move {
+    let read_inbox = |store: Arc<dyn EventLogStore>| async move {
         let dependencies = EventLogDependencies { store, signer: signer(), clock, payloads: None };
         // Reading needs none of the event log's background tasks.
-        let (_, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+        let (_, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
         let service =
             ApprovalService::new(line, &Secret::new("a secret of all processes"), Config::default());
         let inbox = service.inbox(&bob, PAGE).await.unwrap();
@@ -79,7 +79,7 @@ pub(crate) async fn inbox_reads_one_page_among_100000_open_approvals(database: A
     database.assert_bounded_reads("an inbox", read_inbox).await;
 
     let stream = approvals_stream(rig.tenant_id);
-    let project = |store: Arc<dyn LineStore>| async move {
+    let project = |store: Arc<dyn EventLogStore>| async move {
         // Project the last event again. The state machine rejects the repeated action, but the approval's
         // rows are still rewritten.
         let head = store.head(stream).await.unwrap().unwrap().head;

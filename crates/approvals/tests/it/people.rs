@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use bowline_approvals::proof::{Proven, Pins, verify};
+use bowline_approvals::proof::{Pins, Proven, verify};
 use bowline_approvals::{
     Action, ApprovalApiError, NewPerson, PersonChange, WalletChallengeResponse, approvals_stream,
 };

@@ -12,10 +12,10 @@ use bowline_approvals::{
 };
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{at, signer};
-use bowline_line::{EventLogDependencies, EventLogService};
+use bowline_event_log::{EventLogDependencies, EventLogService};
 use bowline_projection::{Projector, ProjectorSettings};
 use bowline_runtime::{Clock, ManualClock, ShutdownSignal, TaskSupervisor};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{AgentId, Secret, TenantId};
 use bowline_ves::AgentPublicKey;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(crate) const PENDING: u8 = 1;
 /// An organization and its approvals.
 pub(crate) struct ApprovalsFixture {
     pub(crate) service: ApprovalService,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) tenant_id: TenantId,
 }
@@ -144,7 +144,10 @@ impl ApprovalsFixture {
 }
 
 /// Builds an approvals service on the store, as a separate process would.
-pub(crate) async fn build_service(store: &Arc<dyn LineStore>, clock: &Arc<ManualClock>) -> ApprovalService {
+pub(crate) async fn build_service(
+    store: &Arc<dyn EventLogStore>,
+    clock: &Arc<ManualClock>,
+) -> ApprovalService {
     let signer = signer();
     let public_key = signer.key.public().to_bytes();
     store.register_sequencer_key(signer.sequencer_id, public_key, clock.now()).await.unwrap();
@@ -154,7 +157,7 @@ pub(crate) async fn build_service(store: &Arc<dyn LineStore>, clock: &Arc<Manual
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         payloads: None,
     };
-    let (service, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+    let (service, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
     service.spawn(&TaskSupervisor::new(ShutdownSignal::new()));
     ApprovalService::new(
         line,

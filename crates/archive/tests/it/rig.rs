@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use bowline_archive::{Archiver, Config};
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{agent_key, append_at, at, draft, new_stream, signed, signer};
-use bowline_line::{CommitRange, EventLogDependencies, EventLogHandle, EventLogService, own_key_id};
+use bowline_event_log::{CommitRange, EventLogDependencies, EventLogHandle, EventLogService, own_key_id};
 use bowline_runtime::{ManualClock, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_store::CommitmentOrigin;
 use bowline_store::archive::{self, ArchivalPolicy, ArchiveFileStore, FileRevision};
@@ -121,7 +121,7 @@ impl ArchiveFixture {
         archive::attach(&store.engine(), Arc::clone(&files) as _);
         let dependencies =
             EventLogDependencies { store, signer, clock: Arc::new(ManualClock::at(at(100))), payloads: None };
-        let (service, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+        let (service, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
         let tasks = TaskSupervisor::new(ShutdownSignal::new());
         service.spawn(&tasks);
         let archiver =

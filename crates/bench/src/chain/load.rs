@@ -55,7 +55,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Do not write contract events to the line; by default they are written in addition to receipts (`chain.events_on_line`)
+    /// Do not write contract events to the event log; by default they are written in addition to receipts (`chain.events_on_line`)
     #[arg(long)]
     receipts_only: bool,
 }

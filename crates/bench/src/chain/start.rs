@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use bowline_chain::{BlockProducer, ChainNode, ChainNodeDependencies, Config as ChainConfig, SnapshotConfig};
-use bowline_line::{EventLogDependencies, EventLogService};
+use bowline_event_log::{EventLogDependencies, EventLogService};
 use bowline_node::{Config, DataFolder, open_store};
 use bowline_runtime::{Clock, SystemClock};
 use bowline_ves::SecretKey;

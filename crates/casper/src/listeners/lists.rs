@@ -351,7 +351,7 @@ pub(super) struct BlockFinalityResponse {
     era_id: Option<u64>,
     /// The validators that signed it.
     signatures: usize,
-    /// The signers' total weight in motes, as a string; null if the line lacks the block that lists the era's validators.
+    /// The signers' total weight in motes, as a string; null if the event log lacks the block that lists the era's validators.
     signed_weight: Option<String>,
     /// The total weight of the era's validators in motes, as a string.
     total_weight: Option<String>,
@@ -398,7 +398,7 @@ enum FinalitySigner {
 /// The weight of the validators that signed a block.
 #[utoipa::path(get, tag = "one", path = "/finality/{id}", params(("id" = String, Path, description = "Hash or height")), responses(
     (status = 200, description = "Signatures and their weight", body = BlockFinalityResponse),
-    (status = 404, description = "The line has no such block")))]
+    (status = 404, description = "The event log has no such block")))]
 pub(super) async fn finality(
     State(network): State<CasperEventReader>,
     Path(id): Path<String>,

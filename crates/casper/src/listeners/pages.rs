@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use axum::body::Bytes;
-use bowline_line::StreamPageCache;
+use bowline_event_log::StreamPageCache;
 use bowline_store::StoredEvent;
 
 use crate::legacy::LegacyEventStream;

@@ -93,7 +93,7 @@ type SidecarRestResult<T> = Result<Json<T>, SidecarRestError>;
 #[openapi(
     info(
         title = "Casper sidecar",
-        description = "Serves a Casper network's events from the line, even when no node is available. The `Age` header gives the \
+        description = "Serves a Casper network's events from the event log, even when no node is available. The `Age` header gives the \
          seconds since the last event; it is omitted for a specific block, which never changes. Payloads are the nodes' \
          original JSON; hashes and keys may be uppercase.",
         license(name = "MIT OR Apache-2.0")

@@ -61,7 +61,7 @@ async fn send_events(
         let is_large = matches!(&item, SubscriberMessage::Event(event, _) if event.stored.raw.len() >= LARGE_EVENT_BYTES);
         let sent = async {
             // The semaphore is never closed.
-            let _turn = if is_large { LARGE_EVENT_PERMITS.acquire().await.ok() } else { None };
+            let _permit = if is_large { LARGE_EVENT_PERMITS.acquire().await.ok() } else { None };
             let message = to_websocket_message(item);
             let bytes = if let Message::Text(text) = &message { text.len() } else { 0 };
             let _unread = connection.charge(bytes);

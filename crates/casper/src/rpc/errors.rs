@@ -166,7 +166,6 @@ impl From<BinaryPortError> for RpcCallError {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,8 @@ mod chain;
 mod description;
 mod entity;
 mod errors;
+mod event_log;
 mod info;
-mod line;
 mod method;
 mod reply;
 mod state;
@@ -41,7 +41,7 @@ use serde_json::value::RawValue;
 
 pub(crate) use self::description::method_names;
 use self::errors::{RpcCallError, SidecarRpcErrorCode};
-use self::line::RpcFallbackScope;
+use self::event_log::RpcFallbackScope;
 use self::method::SidecarRpcMethod;
 use crate::limits::PerClientRateLimiter;
 use crate::metrics::original::record_rpc_call;
@@ -69,7 +69,7 @@ type RpcCacheKey = (SidecarRpcMethod, Box<str>);
 enum RpcResultSource {
     Node,
     Cache,
-    Line,
+    EventLog,
     Sidecar,
 }
 
@@ -78,7 +78,7 @@ impl RpcResultSource {
         match self {
             Self::Node => "node",
             Self::Cache => "cache",
-            Self::Line => "line",
+            Self::EventLog => "line",
             Self::Sidecar => "sidecar",
         }
     }
@@ -324,7 +324,8 @@ impl SidecarRpcService {
         let network = self.network.as_ref()?;
         let CasperEventReader { line, stream, .. } = network;
         let found = async {
-            let Some(result) = line::result_from_event_log(network, method, params, fallback).await? else {
+            let Some(result) = event_log::result_from_event_log(network, method, params, fallback).await?
+            else {
                 return Ok(None);
             };
             let head = line.reader.head(*stream).await?;
@@ -334,7 +335,7 @@ impl SidecarRpcService {
             Ok::<_, StoreError>(Some(RpcResultWithSource {
                 result: result.into(),
                 at,
-                source: RpcResultSource::Line,
+                source: RpcResultSource::EventLog,
             }))
         };
         found.await.unwrap_or_else(|error| {

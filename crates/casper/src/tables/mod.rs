@@ -82,7 +82,7 @@ pub(crate) struct CasperIndexRow {
     pub(crate) sequence_number: u64,
 }
 
-/// The heights of a network's blocks on the line.
+/// The heights of a network's blocks in the event log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Heights)]
 pub struct StoredBlockHeights {

@@ -4,7 +4,7 @@
 //! PostgreSQL has no single writer and clears the index in one transaction.
 
 use bowline_store::tables::sqlite::{StatementError, payloads_removed, signed};
-use bowline_store::{Engine, LineStore, StoreError};
+use bowline_store::{Engine, EventLogStore, StoreError};
 use bowline_types::{StreamId, public_tenant};
 use rusqlite::{Connection, OptionalExtension as _};
 
@@ -24,7 +24,7 @@ pub(super) fn is_large(connection: &Connection) -> rusqlite::Result<bool> {
 
 /// Clears the index of every network in which `follower` has no cursor.
 pub(crate) async fn clear_indexes_without_cursor(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     follower: &str,
 ) -> Result<(), StoreError> {
     let Engine::Sqlite(file) = store.engine() else { return Ok(()) };

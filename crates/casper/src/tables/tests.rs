@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bowline_conformance::{FILLED_ROWS, TestDatabase, TestEngine, run_with};
 use bowline_projection::{Projection as _, Projector};
-use bowline_store::{DatabaseSchema, LineStore};
+use bowline_store::{DatabaseSchema, EventLogStore};
 use bowline_types::{StoreId, StreamId, public_tenant};
 
 use super::{
@@ -54,7 +54,7 @@ async fn block_cost_is_independent_of_index_size(database: Arc<TestDatabase>) {
         database.execute("ANALYZE casper_index").await;
     }
 
-    let look_up = move |store: Arc<dyn LineStore>| async move {
+    let look_up = move |store: Arc<dyn EventLogStore>| async move {
         let engine = store.engine();
         let middle = LAST_HEIGHT / 2;
         assert_eq!(find(&engine, store_id, CasperIndexKind::Block, None).await.unwrap(), [LAST_HEIGHT]);
@@ -66,7 +66,7 @@ async fn block_cost_is_independent_of_index_size(database: Arc<TestDatabase>) {
         );
     };
     database.assert_bounded_reads("look-ups and lists", look_up).await;
-    let ingest = move |store: Arc<dyn LineStore>| async move {
+    let ingest = move |store: Arc<dyn EventLogStore>| async move {
         add_block(&store, store_id, LAST_HEIGHT + 3).await;
         let found = heights(&store.engine(), store_id).await.unwrap();
         let gaps = vec![BlockHeightRange { from: LAST_HEIGHT + 1, to: LAST_HEIGHT + 2 }];
@@ -154,7 +154,7 @@ fn a_large_index_is_cleared_outside_the_rebuild_transaction() {
 }
 
 /// Indexes a block whose sequence number is its height.
-async fn add_block(store: &Arc<dyn LineStore>, store_id: StoreId, height: u64) {
+async fn add_block(store: &Arc<dyn EventLogStore>, store_id: StoreId, height: u64) {
     let marks = [CasperIndexRow { kind: CasperIndexKind::Block, number: height, sequence_number: height }];
     let engine = store.engine();
     let added = engine.transact(move |tx| Box::pin(async move { add(tx, store_id, &marks).await }));

@@ -9,17 +9,17 @@ use bowline_conformance::events::{append, draft, new_stream, signed};
 use bowline_conformance::{TestDatabase, wait_until_true, within_deadline};
 use bowline_projection::{Projector, ProjectorSettings};
 use bowline_runtime::{ShutdownSignal, SystemClock};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::StreamId;
 
 /// Appends an event of each of these types.
-async fn append_types(store: &Arc<dyn LineStore>, stream: StreamId, types: &[&str]) {
+async fn append_types(store: &Arc<dyn EventLogStore>, stream: StreamId, types: &[&str]) {
     let event = |name: &&str| signed(bowline_ves::Draft { event_type: (*name).to_owned(), ..draft(stream) });
     append(store, types.iter().map(event).collect()).await;
 }
 
 /// Runs a projector until its cursor is at `number`.
-async fn project_to(store: &Arc<dyn LineStore>, stream: StreamId, number: u64) {
+async fn project_to(store: &Arc<dyn EventLogStore>, stream: StreamId, number: u64) {
     let settings =
         ProjectorSettings { poll: Duration::from_millis(10), lease_ttl: Duration::from_millis(300) };
     let shutdown = ShutdownSignal::new();

@@ -6,8 +6,8 @@
 use bowline_runtime::{async_trait, compute};
 use bowline_ves::Hash;
 
+use crate::block_log::ChainLedger;
 use crate::execution;
-use crate::line::ChainLedger;
 use crate::model::{Address, Block, BridgeOperationScope, Height, Receipt, SignedHeader};
 use crate::state::{BlockLogPosition, ChainStateStore};
 

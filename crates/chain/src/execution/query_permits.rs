@@ -85,7 +85,7 @@ mod tests {
         let mut third = pin!(limiter.acquire(greedy));
         assert!(third.as_mut().now_or_never().is_none());
         assert_eq!(limiter.waiting(), 1);
-        assert!(limiter.acquire(other).now_or_never().is_some_and(|turn| turn.is_ok()));
+        assert!(limiter.acquire(other).now_or_never().is_some_and(|permit| permit.is_ok()));
         drop(held);
         drop(third.await.unwrap());
         assert_eq!((limiter.pending.held(greedy), limiter.waiting()), (0, 0));

@@ -10,8 +10,8 @@ use bowline_store::StoreError;
 use bowline_types::Timestamp;
 
 use super::FirstFailureLogger;
+use crate::block_log::{BlockLogError, LedgerError};
 use crate::handle::SharedChainState;
-use crate::line::{BlockLogError, LedgerError};
 use crate::pool::TransactionDropReason;
 use crate::{SignedTransaction, TxId, execution};
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use bowline_runtime::compute;
 
 use super::{FirstFailureLogger, split_into_batches};
+use crate::block_log::{BlockLogError, LedgerError};
 use crate::handle::{ChainNodeRole, SharedChainState};
-use crate::line::{BlockLogError, LedgerError};
 use crate::pool::TransactionDropReason;
 use crate::sync::{ChainPeerClient, PeerError, SignedNodeIdentityToken};
 use crate::tables::{AbandonedBlock, ChainTables};
@@ -30,7 +30,7 @@ enum ForwardError {
     #[error("the sequencer: {0}")]
     Peer(#[from] PeerError),
     #[error(transparent)]
-    Line(#[from] BlockLogError),
+    BlockLog(#[from] BlockLogError),
     #[error(transparent)]
     Ledger(#[from] LedgerError),
 }

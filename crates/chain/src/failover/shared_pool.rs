@@ -14,9 +14,9 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::split_into_batches;
+use crate::block_log::{BlockLogError, LedgerError};
 use crate::execution::{self, AccountState};
 use crate::handle::SharedChainState;
-use crate::line::{BlockLogError, LedgerError};
 use crate::pool::{SubmissionOutcome, TransactionDropReason, TransactionPool, TransactionRejection};
 use crate::tables::pending::{PendingTransactionTable, PendingUpsertOutcome};
 use crate::{ChainCode, SignedTransaction, TxId};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bowline_runtime::compute;
 
 use super::{FollowerTask, PeerFollowStopReason, peer_fault};
-use crate::line::{BlockLogError, ChainLogTip, LedgerError};
+use crate::block_log::{BlockLogError, ChainLogTip, LedgerError};
 use crate::model::Height;
 use crate::state::{IncomingSnapshot, SnapshotError, SnapshotManifest, StateError};
 use crate::sync::{ChainPeerClient, PeerError, PeerHead};
@@ -105,7 +105,7 @@ impl FollowerTask<'_> {
         shared.ledger.begin_from_snapshot().await?;
         let missing = || BlockLogError::Damaged {
             height,
-            problem: "the snapshot's block is not on the line".to_owned(),
+            problem: "the snapshot's block is not in the event log".to_owned(),
         };
         Ok(shared.ledger.line.tip().await?.ok_or_else(missing)?)
     }

@@ -6,7 +6,7 @@
 //! rolls back for a branch with an equal or earlier epoch.
 
 use super::{FollowerTask, LocalHead, PeerFollowStopReason, peer_fault};
-use crate::line::{ChainLogTip, LedgerError};
+use crate::block_log::{ChainLogTip, LedgerError};
 use crate::model::{Height, SignedHeader};
 use crate::sync::{ChainPeerClient, HEADERS_MAX, PeerError, PeerHead};
 

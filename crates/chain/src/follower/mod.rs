@@ -21,8 +21,8 @@ use bowline_store::{Lease, StoreError};
 use tokio::time::sleep;
 
 use self::arrivals::{VerifiedPeerMessage, VerifiedPeerStream};
+use crate::block_log::{BlockDivergence, BlockLogError, ChainLogTip, LedgerError, ReplayError};
 use crate::handle::{CommittedBlock, SharedChainState, StallCause};
-use crate::line::{BlockDivergence, BlockLogError, ChainLogTip, LedgerError, ReplayError};
 use crate::model::{Block, Header, Receipt, SignedHeader, receipts_root};
 use crate::sync::{ChainPeerClient, PeerError, PeerHead, SignedNodeIdentityToken, statuses};
 
@@ -132,7 +132,7 @@ impl<'s> FollowerTask<'s> {
                     self.lock_rotation().mark_chosen_faulty();
                     progress.record_stall(StallCause::Peers, problem);
                 }
-                PeerFollowStopReason::Ledger(LedgerError::Line(BlockLogError::Store(
+                PeerFollowStopReason::Ledger(LedgerError::BlockLog(BlockLogError::Store(
                     StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
                 ))) => {}
                 PeerFollowStopReason::Ledger(error) => self.shared.report_ledger_error(&error),
@@ -232,8 +232,8 @@ impl<'s> FollowerTask<'s> {
         };
         let receipts = Arc::clone(&outcome.receipts);
         let is_branch = header.height <= place.tip.height;
-        let (tip, line_place) = shared.ledger.append_to_log(place.tip, &block, &outcome, is_branch).await?;
-        shared.ledger.apply_to_state(Arc::clone(&block), outcome, line_place).await?;
+        let (tip, log_place) = shared.ledger.append_to_log(place.tip, &block, &outcome, is_branch).await?;
+        shared.ledger.apply_to_state(Arc::clone(&block), outcome, log_place).await?;
         *place = LocalHead { tip, last: block.header.clone() };
         let committed = CommittedBlock { header: block.header.clone(), receipts, duration: began.elapsed() };
         shared.progress.announce_block(committed, shared.clock.now());

@@ -19,7 +19,7 @@ pub struct ChainStatus {
     pub mode: ChainNodeMode,
     /// Whether the node is running in that mode and is not stalled.
     pub running: bool,
-    /// Whether this process is the chain's writer. Among processes that share a store, one writes and the others follow the line.
+    /// Whether this process is the chain's writer. Among processes that share a store, one writes and the others follow the event log.
     pub is_leading: bool,
     /// The last block.
     pub height: u64,
@@ -79,9 +79,9 @@ pub struct ChainTotals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StallCause {
-    /// The disk or the line's database is full.
+    /// The disk or the event log's database is full.
     StoreFull,
-    /// The line can't be read or written.
+    /// The event log can't be read or written.
     Store,
     /// The chain's state can't be read or written.
     State,

@@ -10,9 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::block_log::{BlockOutcome, ChainLogTip, LedgerError};
 use crate::execution::{BlockContext, BlockExecutionMode, ExecutedBlock, ExecutionFault};
 use crate::handle::{FaultedTransaction, SharedChainState};
-use crate::line::{BlockOutcome, ChainLogTip, LedgerError};
 use crate::model::{
     Block, ChainCode, Header, SignedHeader, SignedTransaction, TxId, receipts_root, transactions_root,
 };

@@ -23,11 +23,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 pub use self::assembly::BlockProposal;
 use self::assembly::{BlockAssemblyOutcome, assemble_block};
 use self::pace::AdaptiveBlockLimit;
+use crate::block_log::{BlockLogError, ChainLogTip, Genesis, GenesisHeaderFields, LedgerError};
 use crate::config::FAUCET_FUND;
 use crate::execution;
 use crate::follower::FollowerTask;
 use crate::handle::{ChainHandle, ChainNodeRole, CommittedBlock, SharedChainState, StallCause};
-use crate::line::{BlockLogError, ChainLogTip, Genesis, GenesisHeaderFields, LedgerError};
 use crate::model::{Account, Block, Height, Namespace};
 use crate::state::BlockLogPosition;
 use crate::sync::{PeerHead, statuses};
@@ -236,7 +236,7 @@ impl BlockProducer {
         let done = self.run_steps(began).await;
         if let Err(error) = done {
             self.tip = None;
-            if let LedgerError::Line(BlockLogError::Store(
+            if let LedgerError::BlockLog(BlockLogError::Store(
                 StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
             )) = &error
             {
@@ -351,7 +351,7 @@ impl BlockProducer {
         let seen = shared.peers.poll_heads().await;
         if let Some(PeerHead { peer, .. }) = seen.iter().find(|one| one.epoch_and_height().0 > 0) {
             shared.progress.stop(&format!(
-                "the line has no blocks of chain {}, but {} does; set chain.mode to follower, or restore the node's previous store",
+                "the event log has no blocks of chain {}, but {} does; set chain.mode to follower, or restore the node's previous store",
                 shared.chain,
                 peer.url()
             ));

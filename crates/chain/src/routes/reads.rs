@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::ChainRouteState;
-use crate::chapters::{self, TransactionLifecycle};
+use crate::explain::{self, TransactionLifecycle};
 use crate::feed::{ChainFeedSubscriber, FeedQuery, last_event_id};
 use crate::node_status::{self, BridgeStats, ChainNodeStats, ChainStatusOverview, ExecutionStats};
 use crate::pool::PoolStats;
@@ -178,7 +178,7 @@ pub(super) async fn receipt(
     Ok(Json(receipts::get_by_id(chain, &id).await?))
 }
 
-/// Get a transaction's lifecycle (received, included, executed, on the line, on the external ledger) and what it is waiting for.
+/// Get a transaction's lifecycle (received, included, executed, in the event log, on the external ledger) and what it is waiting for.
 #[utoipa::path(get, path = "/api/v1/chain/transactions/{id}/explain", operation_id = "explain_transaction", tag = "chain",
     params(("id" = String, Path, description = "The transaction's id, 64 hex digits")), responses(
     (status = 200, description = "The transaction's lifecycle", body = TransactionLifecycle),
@@ -196,7 +196,7 @@ pub(super) async fn explain(
     // The response is small, but building it loads the whole receipt.
     response_budget.reserve(receipts::RESPONSE_BYTES).await?;
     Ok(Json(
-        chapters::transaction_lifecycle(chain, &id)
+        explain::transaction_lifecycle(chain, &id)
             .await
             .map_err(|refusal| chain.prefer_state_fault(refusal))?,
     ))

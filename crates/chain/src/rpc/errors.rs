@@ -12,9 +12,9 @@ use serde::ser::{SerializeStruct as _, Serializer};
 use serde_json::{Value, json};
 use tokio::task::JoinError;
 
+use crate::block_log::BlockLogError;
 use crate::bridge;
 use crate::execution::ExecutionFault;
-use crate::line::BlockLogError;
 use crate::model::{ChainCode, DecodeError, Failure, NameError};
 use crate::pool::TransactionRejection;
 use crate::state::StateError;

@@ -16,7 +16,7 @@ pub enum StateError {
     Storage(String),
     /// The file is corrupt.
     #[error(
-        "the chain's state is damaged: {0}; restore a snapshot, or remove the state file to rebuild it from the line"
+        "the chain's state is damaged: {0}; restore a snapshot, or remove the state file to rebuild it from the event log"
     )]
     Damaged(String),
     /// Another process has the file open.

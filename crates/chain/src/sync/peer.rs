@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 
 use super::node_pass::{PASS_HEADER, SignedNodeIdentityToken};
 use super::{ChainHeadReport, HEADERS_MAX, SyncFrameDecoder, SyncFrameKind};
+use crate::block_log::{GENESIS_BYTES_MAX, Genesis};
 use crate::failover::BlockAcknowledgement;
-use crate::line::{GENESIS_BYTES_MAX, Genesis};
 use crate::model::limits::{BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX};
 use crate::model::{Height, Receipt, SIGNED_HEADER_BYTES, SignedHeader};
 use crate::promotion::SequencerHandoverRequest;

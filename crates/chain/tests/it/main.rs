@@ -7,12 +7,12 @@
 // Clippy allows unwraps only in test functions, but these tests also use them in setup helpers.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod block_log;
 mod bridge;
 mod execution;
 mod failover;
 mod follower;
 mod laws;
-mod line;
 mod model;
 mod nodes;
 mod pool;

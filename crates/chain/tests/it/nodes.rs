@@ -15,10 +15,10 @@ use bowline_chain::{
 };
 use bowline_conformance::events::signer;
 use bowline_conformance::within_deadline;
+use bowline_event_log::{EventLogDependencies, EventLogHandle, EventLogService};
 use bowline_http::{HttpServer, ServerLimits};
-use bowline_line::{EventLogDependencies, EventLogHandle, EventLogService};
 use bowline_runtime::{Clock, ShutdownSignal, SystemClock};
-use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{EventLogStore, SqliteConfig, SqliteStore};
 use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -98,22 +98,22 @@ pub(crate) fn height(handle: &ChainHandle) -> Height {
 
 /// Creates an event log over `store`. Its background tasks are not started, because the chain writes directly
 /// to the store.
-pub(crate) fn line(store: &Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> EventLogHandle {
+pub(crate) fn line(store: &Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> EventLogHandle {
     let dependencies =
         EventLogDependencies { store: Arc::clone(store), signer: signer(), clock, payloads: None };
-    EventLogService::build(&bowline_line::Config::default(), dependencies).1
+    EventLogService::build(&bowline_event_log::Config::default(), dependencies).1
 }
 
 /// A node's store, directory, key and clock.
 pub(crate) struct ChainNodeFixture {
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) dir: TempDir,
     pub(crate) key: u8,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl ChainNodeFixture {
-    pub(crate) fn new(store: Arc<dyn LineStore>, key: u8) -> Self {
+    pub(crate) fn new(store: Arc<dyn EventLogStore>, key: u8) -> Self {
         Self { store, dir: tempfile::tempdir().unwrap(), key, clock: Arc::new(SystemClock) }
     }
 

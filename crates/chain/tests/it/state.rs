@@ -314,7 +314,7 @@ fn old_receipts_are_pruned_and_not_counted() {
     assert_eq!(
         state.find_transaction(blocks[0].transactions[1].id()),
         Some((0, 1)),
-        "its place on the line stays"
+        "its place in the event log stays"
     );
     let page =
         state.receipts(ReceiptQuery { contract: Some(address("token")), ..ReceiptQuery::default() }).unwrap();

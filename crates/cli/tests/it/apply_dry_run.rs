@@ -35,7 +35,6 @@ mod embedded {
     }
 }
 
-
 const CRATES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 struct ApplyTestTarget {

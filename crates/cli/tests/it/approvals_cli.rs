@@ -166,8 +166,7 @@ pub(crate) async fn approval_requests_have_typed_fields_and_are_created_idempote
     assert!(shown.contains("amount: 650\nfields\n") && shown.contains(": \"123\"\n"), "{shown}");
     let own = approver.run(0, "request order --title chair --field amount=1").await;
     assert!(own.stderr.contains("nobody can approve"), "{own:?}");
-    let blocked =
-        field_values(&admin.run(0, "list --blocked --output json").await.json(0), "id").concat();
+    let blocked = field_values(&admin.run(0, "list --blocked --output json").await.json(0), "id").concat();
     admin.run(0, &format!("reassign {blocked} requester --reason conflict --if-version 2")).await;
     requester.run(0, &format!("show {blocked}")).await;
     assert_eq!(requester.data(&format!("approve {blocked}")).await["status"], "APPROVED");

@@ -112,7 +112,8 @@ pub(crate) async fn a_missing_outcome_never_means_approved(site: Arc<TestEnviron
     let workflow = company.publish(template.clone()).await;
     let approver = &company.approvers[0];
     for (who, state, status) in
-        [(approver, 11, "REJECTED"), (approver, 10, "APPROVED"), (&company.requester, 30, "CANCELLED")] {
+        [(approver, 11, "REJECTED"), (approver, 10, "APPROVED"), (&company.requester, 30, "CANCELLED")]
+    {
         let id = submit_request(&company.requester, &workflow, json!({})).await;
         assert_eq!(vote(who, &id, state).await, status);
         assert_eq!(company.prove(&id).await.0, status);

@@ -77,8 +77,7 @@ pub(crate) async fn administrators_set_managers_and_delegations(site: Arc<TestEn
     let manager_id = org.add_user("manager", "Manager", &[]).await;
     let manager = org.user_api("manager").await;
     let admin = CliUser::with_key(&site, &node, &org.sign_in_token("admin").await);
-    let line =
-        |arguments: &str| format!("people --approvals-url {} {arguments}", org.listener_api.address());
+    let line = |arguments: &str| format!("people --approvals-url {} {arguments}", org.listener_api.address());
     let run = async |arguments: &str| admin.run_json(&line(arguments)).await["data"].take();
 
     let buyer = run("add buyer --roles REQUESTER,APPROVER --manager manager --department Sales").await;

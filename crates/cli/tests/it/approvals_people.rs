@@ -76,10 +76,7 @@ pub(crate) async fn person_creates_request_with_cli(site: Arc<TestEnvironment>) 
     org.add_user("bob", "Bob", &["APPROVER"]).await;
     org.add_user("dan", "Dan", &["SENIOR_APPROVER"]).await;
     let approvals = format!("approvals --approvals-url {}", org.listener_api.address());
-    site.write(
-        "purchase.json",
-        &anyone.run("workflows example").await.assert_exit_code(0).stdout,
-    );
+    site.write("purchase.json", &anyone.run("workflows example").await.assert_exit_code(0).stdout);
     let operator = CliUser::with_key(&site, &node, ADMIN_KEY);
     let publish =
         format!("{approvals} --organization {} templates --publish purchase.json", org.organization);

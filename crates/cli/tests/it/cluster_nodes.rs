@@ -34,7 +34,7 @@ security:
 ";
 
 pub(crate) struct ClusterNodeAddresses {
-    bind: SocketAddr,
+    pub(crate) bind: SocketAddr,
     pub(crate) cluster: SocketAddr,
     api_port: u16,
     pub(crate) metrics_port: u16,

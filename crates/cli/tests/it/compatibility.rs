@@ -236,7 +236,6 @@ pub(crate) async fn bench_subcommand_forwards_its_arguments_to_the_bowline_bench
     }
 }
 
-
 pub(crate) async fn verifiers_request_upgrade_for_newer_formats(site: Arc<TestEnvironment>) {
     let folder = Path::new(FIXTURES).join("612256ba/sqlite");
     let context = read_json(&folder.join("context.json"));

@@ -16,12 +16,12 @@ async fn fetch_explanation(api: &TestApiClient, id: &str, more: &str) -> TestHtt
 
 /// Returns the name and status of each entry in `chapters`.
 fn stage_statuses(explanation: &Value) -> Vec<(&str, &str)> {
-    let chapters = explanation["chapters"].as_array().unwrap().iter();
-    chapters.map(|chapter| (chapter["name"].as_str().unwrap(), chapter["status"].as_str().unwrap())).collect()
+    let steps = explanation["chapters"].as_array().unwrap().iter();
+    steps.map(|step| (step["name"].as_str().unwrap(), step["status"].as_str().unwrap())).collect()
 }
 
 fn find_stage<'a>(explanation: &'a Value, name: &str) -> &'a Value {
-    explanation["chapters"].as_array().unwrap().iter().find(|chapter| chapter["name"] == name).unwrap()
+    explanation["chapters"].as_array().unwrap().iter().find(|step| step["name"] == name).unwrap()
 }
 
 pub(crate) async fn event_lifecycle_is_explained_and_verified(site: Arc<TestEnvironment>) {

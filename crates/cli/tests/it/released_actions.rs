@@ -20,13 +20,13 @@ use tokio::task::JoinSet;
 
 use crate::client::TestApiClient;
 use crate::commands::CliUser;
-use crate::storage_levels::run_offline;
 use crate::node::{Node, RunningCommand, bowline};
 use crate::receiver::TestWebhookReceiver;
 use crate::released_data::{changed_reads, missing_or_changed_values, until_no_findings};
-use crate::released_node::{items, members};
 use crate::released_node::{FIXTURES, load_dump, output_of, read_json, read_text, releases};
+use crate::released_node::{items, members};
 use crate::site::{TestEnvironment, until};
+use crate::storage_levels::run_offline;
 
 on_both! {
     released_actions {

@@ -34,8 +34,12 @@ pub(crate) async fn a_released_cluster_resumes_its_work(site: Arc<TestEnvironmen
         for read in items(&read_json(&folder.join("responses.json.gz"))) {
             let has_evidence =
                 |text: String| items(&read["evidence"]).all(|part| text.contains(part.as_str().unwrap()));
-            until(async || has_evidence(team.api.get(&current_path(read["request"]["path"].as_str().unwrap())).await.text))
-                .await;
+            until(async || {
+                has_evidence(
+                    team.api.get(&current_path(read["request"]["path"].as_str().unwrap())).await.text,
+                )
+            })
+            .await;
         }
         // This total comes from a message that a member queued while it was in a minority.
         assert_total(&team, "tally", 1_000).await;

@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use crate::client::TestApiClient;
 use crate::commands::CliUser;
 use crate::node::{Node, bowline};
-use crate::released_node::{ReleasedStoreRecording, current_path, items, members, output_of, read_json, read_text, releases};
+use crate::released_node::{
+    ReleasedStoreRecording, current_path, items, members, output_of, read_json, read_text, releases,
+};
 use crate::site::{TestEnvironment, until};
 
 /// A worker would deliver the pending webhook, and change the responses.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{LineStore, PostgresConfig, PostgresStore};
+use bowline_store::{EventLogStore, PostgresConfig, PostgresStore};
 use serde_json::json;
 use sqlx::{Connection, PgConnection};
 

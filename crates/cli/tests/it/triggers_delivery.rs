@@ -60,14 +60,10 @@ async fn assert_delivers(api: &TestApiClient, author: &TestEventAuthor) {
     let stored = api.get(&format!("/api/v1/ves/events/{event}?{stream}")).await.json();
     assert_eq!(received.json()["signed_event"], stored, "the receiver can't check what was signed");
     let life = api.get(&format!("/api/v1/ves/events/{event}/explain")).await.json();
-    let chapters: Vec<&str> = life["chapters"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|chapter| chapter["name"].as_str().unwrap())
-        .collect();
+    let steps: Vec<&str> =
+        life["chapters"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap()).collect();
     for name in ["matched", "attempted", "delivered"] {
-        assert!(chapters.contains(&name), "{name} is not in {chapters:?}");
+        assert!(steps.contains(&name), "{name} is not in {steps:?}");
     }
     // A redelivery uses the same webhook ID.
     let again = api.post(&format!("/api/v1/deliveries/{}/redeliver", done["id"].as_str().unwrap()), "").await;

@@ -53,8 +53,8 @@ async fn export(
 
 async fn anchored_stage(api: &TestApiClient, id: &str) -> Value {
     let explanation = api.get(&format!("/api/v1/ves/events/{id}/explain")).await.json();
-    let chapters = explanation["chapters"].as_array().unwrap().iter();
-    chapters.into_iter().find(|chapter| chapter["name"] == "anchored").cloned().unwrap_or_default()
+    let steps = explanation["chapters"].as_array().unwrap().iter();
+    steps.into_iter().find(|step| step["name"] == "anchored").cloned().unwrap_or_default()
 }
 
 pub(crate) async fn export_is_verified_against_the_chain(site: Arc<TestEnvironment>) {
@@ -69,8 +69,8 @@ pub(crate) async fn export_is_verified_against_the_chain(site: Arc<TestEnvironme
     author.commit(&api, None, Some(4)).await.json();
     // The anchor is mined immediately, but is not final until it has enough confirmations.
     let stage_mentions = async |words: &str| {
-        let chapter = anchored_stage(&api, &id).await;
-        chapter["status"] == "pending" && chapter["told"].as_str().unwrap().contains(words)
+        let step = anchored_stage(&api, &id).await;
+        step["status"] == "pending" && step["told"].as_str().unwrap().contains(words)
     };
     until(async || stage_mentions("with 0 of 2 confirmations").await).await;
     anvil.mine(1).await;

@@ -61,7 +61,9 @@ async fn a_member_keeps_the_writes_that_a_reverted_majority_has_lost() {
     rig.start(0).await.unwrap();
     wait_until("the majority to report the loss", || {
         let report = rig[2].view().members.swap_remove(0).report;
-        report.and_then(|report| report.damage).is_some_and(|damage| ErrorReasonCode::LostWrites.is_prefix_of(&damage))
+        report
+            .and_then(|report| report.damage)
+            .is_some_and(|damage| ErrorReasonCode::LostWrites.is_prefix_of(&damage))
     })
     .await;
     rig.stop(0).await;

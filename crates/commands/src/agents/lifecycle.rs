@@ -166,20 +166,13 @@ pub(super) async fn change_state(
 }
 
 pub async fn restart(api: &AgentApiClient<'_>, options: RestartOptions) -> CommandResult {
-    change_state(api, &options.one.agent, "restart", json!({ "discard_state": options.discard_state }))
-        .await
+    change_state(api, &options.one.agent, "restart", json!({ "discard_state": options.discard_state })).await
 }
 
 pub async fn rollback(api: &AgentApiClient<'_>, options: RollbackOptions) -> CommandResult {
-    change_state(
-        api,
-        &options.one.agent,
-        "rollback",
-        json!({ "allow_state_loss": options.allow_state_loss }),
-    )
-    .await
+    change_state(api, &options.one.agent, "rollback", json!({ "allow_state_loss": options.allow_state_loss }))
+        .await
 }
-
 
 pub async fn disable(api: &AgentApiClient<'_>, options: DisableOptions) -> CommandResult {
     let mut body = json!({ "drain": options.drain });

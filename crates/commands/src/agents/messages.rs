@@ -86,7 +86,7 @@ pub struct SendOptions {
     /// The message id; durable messages with the same id are deduplicated
     #[arg(long, value_name = "UUID")]
     id: Option<MessageId>,
-    /// Write the message, and the messages that it causes in its conversation, to the line as signed events
+    /// Write the message, and the messages that it causes in its conversation, to the event log as signed events
     #[arg(long)]
     audit: bool,
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bowline_agents::Capability;
 use bowline_agents::responses::{
-    AgentCallProfile, AgentDetails, AgentVersionResponse, CallStats, HostedAgentResponse, LogLine,
+    AgentCallProfile, AgentDetails, AgentLogLineResponse, AgentVersionResponse, CallStats,
+    HostedAgentResponse,
 };
 use bowline_client::{Call, answers};
 use bowline_terminal::columns::short_time;
@@ -26,7 +27,7 @@ use super::units::{
 /// How long the node waits for new log lines before returning an empty page, in seconds.
 const FOLLOW_SECS: u64 = 10;
 
-type LogPage = ApiResponseEnvelope<Vec<VerbatimJson<LogLine>>>;
+type LogPage = ApiResponseEnvelope<Vec<VerbatimJson<AgentLogLineResponse>>>;
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
@@ -229,7 +230,10 @@ async fn read_log(api: &AgentApiClient<'_>, agent: &str, follow: bool, lines: us
     }
 }
 
-fn print_line(api: &AgentApiClient<'_>, line: &VerbatimJson<LogLine>) -> Result<(), CommandError> {
+fn print_line(
+    api: &AgentApiClient<'_>,
+    line: &VerbatimJson<AgentLogLineResponse>,
+) -> Result<(), CommandError> {
     if api.context.is_json() {
         return output::line(&line.document.to_string());
     }

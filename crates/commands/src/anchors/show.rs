@@ -4,7 +4,7 @@
 
 use bowline_anchor::responses::{AnchorAttempt, AnchorHistory};
 use bowline_client::{Call, answers};
-use bowline_gateway::responses::CommitmentAnswer;
+use bowline_gateway::responses::CommitmentResponse;
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandExitCode, CommandResult};
 use bowline_terminal::{output, response};
@@ -35,7 +35,7 @@ pub(super) async fn run(context: &CommandContext, one: CommitmentArg) -> Command
     Ok(CommandExitCode::Done)
 }
 
-fn fields(commitment: CommitmentAnswer, state: String) -> Vec<(&'static str, String)> {
+fn fields(commitment: CommitmentResponse, state: String) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("batch", commitment.batch_id.to_string()),
         ("stream", format!("{}/{}", commitment.tenant_id, commitment.store_id)),

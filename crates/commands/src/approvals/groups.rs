@@ -29,7 +29,8 @@ impl From<PeopleOptions> for Options {
 
 impl From<WorkflowOptions> for Options {
     fn from(options: WorkflowOptions) -> Self {
-        let command = options.command.unwrap_or_else(|| workflows::Command::List(ApprovalPageArgs::default()));
+        let command =
+            options.command.unwrap_or_else(|| workflows::Command::List(ApprovalPageArgs::default()));
         Self { listener: options.listener, command: Command::Workflows(command) }
     }
 }

@@ -65,7 +65,7 @@ pub struct ImportOptions {
     /// The key that must have signed the block's header
     #[arg(long, value_name = "HEX")]
     pub sequencer: Option<Account>,
-    /// Replace the existing state; the node re-executes the later blocks on its line
+    /// Replace the existing state; the node re-executes the later blocks in its event log
     #[arg(long)]
     pub force: bool,
 }

@@ -32,7 +32,7 @@ pub(crate) struct RescanOptions {
     /// The first block
     #[arg(long, value_name = "BLOCK")]
     from: u64,
-    /// The last block [default: the latest one on the line]
+    /// The last block [default: the latest one in the event log]
     #[arg(long, value_name = "BLOCK")]
     to: Option<u64>,
     /// Request the rescan without waiting for it to finish
@@ -61,7 +61,7 @@ pub(crate) async fn run(context: &CommandContext, command: Command) -> CommandRe
     let to = &rescan.to;
     output::line(&match rescan.is_done {
         true => format!(
-            "rescanned blocks {from} to {to} of chain {chain_id}: {} on the line now, {} retracted",
+            "rescanned blocks {from} to {to} of chain {chain_id}: {} in the event log now, {} retracted",
             output::pluralize(rescan.added, "log was missing and is", "logs were missing and are"),
             output::pluralize(rescan.retracted, "is", "are")
         ),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bowline_node::{Config, DataFolder, open_and_upgrade_store};
 use bowline_store::{
-    AppliedMigration, Diagnostics, LineStore, PostgresInspector, SqliteInspector, StoreError,
+    AppliedMigration, Diagnostics, EventLogStore, PostgresInspector, SqliteInspector, StoreError,
 };
 use bowline_terminal::exit::{CommandError, CommandExitCode};
 use bowline_terminal::output;
@@ -17,7 +17,7 @@ use crate::operate::startup_errors::{data_folder_failure, store_open_failure};
 /// An open store, with the lock on its data folder if it is embedded.
 #[derive(Debug)]
 pub struct DirectlyOpenedStore {
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     _folder: Option<DataFolder>,
 }
 
@@ -30,7 +30,8 @@ impl DirectlyOpenedStore {
             None => Some(take()?),
             Some(_) => None,
         };
-        let opened = Box::pin(open_and_upgrade_store(config, folder.as_ref(), migrate, &output::print_message)).await;
+        let opened =
+            Box::pin(open_and_upgrade_store(config, folder.as_ref(), migrate, &output::print_message)).await;
         let (store, applied) = opened.map_err(|error| store_open_failure(&error))?;
         if let Some(files) = bowline_node::open_archive(&config.archive).map_err(CommandError::usage)? {
             bowline_store::archive::attach(&store.engine(), files);

@@ -9,7 +9,7 @@ mod gather;
 
 use std::collections::BTreeMap;
 
-use bowline_line::checks::CHECKS;
+use bowline_event_log::checks::CHECKS;
 use bowline_runtime::{CheckEvidence, CheckFinding, CheckStatus, Clock as _, NamedFinding, SystemClock};
 use bowline_subsystem::{CheckContext, CheckName};
 use bowline_terminal::args::parse_url;

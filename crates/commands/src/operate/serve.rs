@@ -17,7 +17,7 @@ use bowline_terminal::output;
 use clap::Args;
 use futures_util::future::BoxFuture;
 
-use crate::line::product_import::require_complete_import;
+use crate::event_log::product_import::require_complete_import;
 use crate::operate::config::unread_variables;
 use crate::operate::startup_errors::startup_failure;
 
@@ -231,7 +231,8 @@ async fn serve(
             return Ok(CommandExitCode::Done);
         }
     };
-    let started = node.line().store.background().start(crate::scheduler::lower_thread_priority, large_request_share);
+    let started =
+        node.line().store.background().start(crate::scheduler::lower_thread_priority, large_request_share);
     started.map_err(|error| CommandError::usage(format!("cannot start the runtime: {error}")))?;
     bowline_runtime::spawn(release_startup_memory());
     let engine = node.line().store.engine().name();

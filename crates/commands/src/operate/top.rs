@@ -9,8 +9,8 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use bowline_client::{Call, Client};
+use bowline_event_log::checks::{HealthCheckMetrics, NodeFacts};
 use bowline_gateway::responses::ProcessStatus;
-use bowline_line::checks::{HealthCheckMetrics, NodeFacts};
 use bowline_terminal::context::{CommandContext, interrupt, until_interrupted};
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;

@@ -84,8 +84,7 @@ async fn status(context: &CommandContext, settings: &SettingsArgs) -> Result<Opt
 }
 
 fn show(status: &UpgradeStatus) -> Result<(), CommandError> {
-    let mut fields =
-        vec![("storage level", format!("{} (this binary has {STORAGE_LEVEL})", status.level))];
+    let mut fields = vec![("storage level", format!("{} (this binary has {STORAGE_LEVEL})", status.level))];
     fields.extend(status.nodes.iter().map(|UpgradeNode { name, level }| match level {
         Some(level) => ("node", format!("{name}: level {level}")),
         None => ("node", format!("{name}: below level 3")),

@@ -22,7 +22,7 @@ use crate::{ConsumerError, ConsumerService};
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerRoutes {
     pub(crate) consumers: ConsumerService,
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     /// Limits the number of long-polling requests.
     pub(crate) waiting: LongPollLimit,
 }

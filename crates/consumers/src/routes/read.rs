@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::event_json;
 use bowline_http::{
     AccessControl, ApiError, ItemResponse, JsonBody, LongPollPermit, LongWorkKind, PathParams, Principal,
     QueryStringParams, RawBody, ResponseBudget, StreamingClient, data, parse_json,
 };
-use bowline_line::event_json;
 use bowline_store::Permission;
 use bowline_types::Code;
 use serde::Deserialize;
@@ -123,7 +123,7 @@ pub(super) async fn next(
             principal.require_stream(Permission::Read, search.record().selection.stream)?;
         }
         // The events are held in memory from here on, so a permit limits the tenant's concurrent requests.
-        let _turn = access.acquire_work_permit(LongWorkKind::Computes, reader.principal.tenant_id).await?;
+        let _permit = access.acquire_work_permit(LongWorkKind::Computes, reader.principal.tenant_id).await?;
         let events_bytes = limits.events_max.saturating_mul(EVENT_BYTES);
         budget.reserve(limits.bytes_max.saturating_add(events_bytes)).await?;
         if let Some(batch) = search.lease_batch(limits).await? {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bowline_conformance::events::{append_new_events, new_stream};
 use bowline_conformance::{FILLED_ROWS, TestDatabase};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::StreamId;
 
 use crate::rig::{THREE_EVENT_LIMITS, consumers, create, key, lease_next, numbers};
@@ -42,7 +42,7 @@ async fn populate_large_stream(database: &TestDatabase) -> StreamId {
 
 pub(crate) async fn batch_cost_is_independent_of_event_and_consumer_counts(database: Arc<TestDatabase>) {
     let stream = populate_large_stream(&database).await;
-    let read = move |store: Arc<dyn LineStore>| async move {
+    let read = move |store: Arc<dyn EventLogStore>| async move {
         let consumers = consumers(&store);
         let key = key(stream, "billing");
         let record = consumers.find(&key).await.unwrap();

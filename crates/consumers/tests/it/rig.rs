@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bowline_consumers::tables::{ConsumerKey, ConsumerRecord, ConsumerSelection};
 use bowline_consumers::{BatchLimits, Config, ConsumerService, ConsumerStartPosition, LeasedBatch};
 use bowline_runtime::{ShutdownSignal, SystemClock};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::StreamId;
 use tokio::time::Instant;
 
@@ -14,7 +14,7 @@ pub(crate) const THREE_EVENT_LIMITS: BatchLimits =
     BatchLimits { events_max: 3, bytes_max: 1 << 20, lease_secs: 60 };
 
 /// Creates the consumer service for a store, as one process would.
-pub(crate) fn consumers(store: &Arc<dyn LineStore>) -> ConsumerService {
+pub(crate) fn consumers(store: &Arc<dyn EventLogStore>) -> ConsumerService {
     ConsumerService::new(Arc::clone(store), Arc::new(SystemClock), Config::default(), ShutdownSignal::new())
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bowline_line::authorship::{is_node_agent, is_node_store};
+use bowline_event_log::authorship::{is_node_agent, is_node_store};
 use bowline_outbound::input::{AttemptInput, TemplateEventSource};
 use bowline_outbound::outcome::AttemptFailure;
 use bowline_outbound::owner::JobOwner;

@@ -2,7 +2,7 @@
 
 use bowline_outbound::owner::JobOwner;
 use bowline_runtime::ManualClock;
-use bowline_store::{DatabaseSchema, LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{DatabaseSchema, EventLogStore, SqliteConfig, SqliteStore};
 use uuid::Uuid;
 
 use super::*;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_runtime::Clock;
-use bowline_store::{BudgetRecord, LineStore, StoreError};
+use bowline_store::{BudgetRecord, EventLogStore, StoreError};
 use bowline_types::Timestamp;
 use metrics::counter;
 
@@ -40,7 +40,7 @@ pub(crate) struct ReceiverRateLimit {
 /// Enforces receivers' rate limits through the store.
 #[derive(Debug)]
 pub(crate) struct ReceiverRateLimiter {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     /// For each limit, when its most recently deferred job is due. The next deferred job is scheduled after
     /// it.
@@ -56,7 +56,7 @@ enum RateLimitSlot {
 }
 
 impl ReceiverRateLimiter {
-    pub(crate) fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>) -> Self {
         Self { store, clock, last_deferred_due_at: Mutex::default() }
     }
 

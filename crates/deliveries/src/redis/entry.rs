@@ -53,7 +53,6 @@ impl RedisJobEntry {
     }
 }
 
-
 /// Returns a due job's score, which orders jobs by tag and then by descending priority. Redis orders equal
 /// scores by ID, as the store does. Scores are doubles, which are exact for tags below 2^48.
 pub(super) fn rank(record: &JobRecord) -> u64 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bowline_outbound::owner::JobOwner;
 use bowline_runtime::async_trait;
 use bowline_store::tables::postgres::{to_commit_error, to_store_error};
-use bowline_store::{ChangeEpochs, Engine, LineStore, StoreError};
+use bowline_store::{ChangeEpochs, Engine, EventLogStore, StoreError};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 

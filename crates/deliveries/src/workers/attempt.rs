@@ -360,8 +360,8 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     let host = endpoint(job.destination());
     let attempts_made = job.claimed.attempts.saturating_sub(job.claimed.attempts_before_redelivery);
     let host = Some(&host).filter(|host| !keys.contains(host));
-    let passage = BreakerCheck { keys: &keys, host, attempts_made: attempts_made.saturating_sub(1) };
-    match runner.breakers.decide(passage).await {
+    let check = BreakerCheck { keys: &keys, host, attempts_made: attempts_made.saturating_sub(1) };
+    match runner.breakers.decide(check).await {
         Ok(BreakerDecision::Pass) => {}
         Ok(BreakerDecision::Blocked { wait, by }) => {
             runner.report(block_on_breaker(&job.claimed, by, wait, clock.now())).await;

@@ -14,7 +14,7 @@ use bowline_deliveries::tables::{
     JobOutcome, JobReport, JobState,
 };
 use bowline_deliveries::{JobOwner, OwnerKind};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
 
@@ -45,7 +45,7 @@ async fn fill_queue(database: &TestDatabase) -> TenantId {
 
 pub(crate) async fn worker_cycle_cost_is_independent_of_queue_size(database: Arc<TestDatabase>) {
     let tenant_id = fill_queue(&database).await;
-    let work = move |store: Arc<dyn LineStore>| async move {
+    let work = move |store: Arc<dyn EventLogStore>| async move {
         let queue = TestJobQueue::from_store(&store);
         let claimed =
             queue.claim_jobs(JobClaimRequest::Next { limit: 10 }, "one", LEASE, at(60)).await.unwrap();
@@ -56,14 +56,14 @@ pub(crate) async fn worker_cycle_cost_is_independent_of_queue_size(database: Arc
         queue.retract(vec![Uuid::new_v4()], at(60)).await;
     };
     database.assert_bounded_reads("a worker", work).await;
-    let hand_over = move |store: Arc<dyn LineStore>| async move {
+    let hand_over = move |store: Arc<dyn EventLogStore>| async move {
         let queue = TestJobQueue::from_store(&store);
         assert_eq!(queue.hand_over(10, at(60)).await.unwrap().len(), 10);
         assert_eq!(queue.handed_over_jobs(at(100), None, 50).await.unwrap().len(), 10);
         assert_eq!(queue.clear_handover(None).await.unwrap(), 10);
     };
     database.assert_bounded_reads("the relay to Redis", hand_over).await;
-    let run_maintenance = move |store: Arc<dyn LineStore>| async move {
+    let run_maintenance = move |store: Arc<dyn EventLogStore>| async move {
         let queue = TestJobQueue::from_store(&store);
         let long_ago = at(-1_000);
         assert_eq!(queue.reclaim_jobs(at(60)).await.unwrap(), 0);
@@ -123,7 +123,7 @@ pub(crate) async fn attempt_cost_is_independent_of_table_sizes(database: Arc<Tes
         .execute("INSERT INTO event_traces SELECT tenant_id, event_id, '', created_at FROM action_jobs")
         .await;
 
-    let attempt = move |store: Arc<dyn LineStore>| async move {
+    let attempt = move |store: Arc<dyn EventLogStore>| async move {
         let queue = TestJobQueue::from_store(&store);
         fail_one(&queue, JobClaimRequest::NextBut { limit: 1, actions: vec![Uuid::new_v4()] }, &endpoint)
             .await;
@@ -151,7 +151,7 @@ pub(crate) async fn claim_by_id_stays_cheap_with_stale_statistics(database: Arc<
         [("job_id", "{id}"), ("tag", "tag + n"), ("state", "'succeeded'"), ("ended_at", "created_at")];
     database.fill("action_jobs", &ended).await;
     database.execute("UPDATE action_jobs SET state = 'waiting', ended_at = NULL").await;
-    let by_id = move |store: Arc<dyn LineStore>| async move {
+    let by_id = move |store: Arc<dyn EventLogStore>| async move {
         let queue = TestJobQueue::from_store(&store);
         let handed = queue.hand_over(10, at(60)).await.unwrap();
         let ids: Vec<Uuid> = handed.iter().map(|record| record.job.job_id).collect();
@@ -170,7 +170,7 @@ pub(crate) async fn job_listing_cost_is_independent_of_queue_size(database: Arc<
         [(JobState::Waiting, 50), (JobState::Running, 0), (JobState::Succeeded, 50), (JobState::Dead, 50)]
     {
         for (tenant_id, found) in [(filled, found), (TenantId::random(), 0)] {
-            let list = move |store: Arc<dyn LineStore>| async move {
+            let list = move |store: Arc<dyn EventLogStore>| async move {
                 let tenant_id = Some(tenant_id);
                 let state = Some(state);
                 let filter = JobFilter { tenant_id, state, limit: 50, ..JobFilter::default() };
@@ -183,7 +183,7 @@ pub(crate) async fn job_listing_cost_is_independent_of_queue_size(database: Arc<
             database.assert_bounded_reads(state.as_str(), list).await;
         }
     }
-    let of_event = move |store: Arc<dyn LineStore>| async move {
+    let of_event = move |store: Arc<dyn EventLogStore>| async move {
         let tenant_id = Some(filled);
         let event_id = Some(EventId::random());
         let filter = JobFilter { tenant_id, event_id, limit: 50, ..JobFilter::default() };
@@ -208,7 +208,7 @@ pub(crate) async fn owner_listing_cost_is_independent_of_parked_jobs(database: A
         ("owner_kind", "CASE n % 2 WHEN 0 THEN owner_kind ELSE 'person' END"),
     ];
     database.fill("action_jobs", &jobs).await;
-    let list = |store: Arc<dyn LineStore>| async move {
+    let list = |store: Arc<dyn EventLogStore>| async move {
         let owners = TestJobQueue::from_store(&store).parked_owners().await.unwrap();
         let person = JobOwner { kind: OwnerKind::new("person"), ..UNREGISTERED_OWNER };
         assert_eq!(owners.len(), 5);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bowline_conformance::TestDatabase;
 use bowline_deliveries::tables::{self, BreakerKey, ClaimedJob, JobOutcome, JobReport, JobStore, NewJob};
 use bowline_deliveries::{JobOwner, OwnerKind};
-use bowline_store::{Engine, LineStore};
+use bowline_store::{Engine, EventLogStore};
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
@@ -35,7 +35,7 @@ impl Deref for TestJobQueue {
 }
 
 impl TestJobQueue {
-    pub(crate) fn from_store(store: &Arc<dyn LineStore>) -> Self {
+    pub(crate) fn from_store(store: &Arc<dyn EventLogStore>) -> Self {
         let engine = store.engine();
         Self { jobs: tables::open(&engine), engine }
     }

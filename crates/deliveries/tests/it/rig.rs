@@ -14,7 +14,7 @@ use bowline_deliveries::{
     JobOwner, JobOwnerRecord, JobOwners, RedisQueue,
 };
 use bowline_runtime::{Clock, ManualClock, ShutdownSignal, SystemClock, TaskSupervisor};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -34,12 +34,12 @@ pub(crate) fn config() -> Config {
 }
 
 /// Builds a deliveries instance that uses the system clock, as a separate process would.
-pub(crate) fn deliveries(store: Arc<dyn LineStore>, config: Config) -> DeliveryService {
+pub(crate) fn deliveries(store: Arc<dyn EventLogStore>, config: Config) -> DeliveryService {
     deliveries_with_clock(store, Arc::default(), config, Arc::new(SystemClock), None, "worker-1")
 }
 
 pub(crate) fn deliveries_with_clock(
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     owners: Arc<TestOwners>,
     config: Config,
     clock: Arc<dyn Clock>,
@@ -96,7 +96,7 @@ pub(crate) struct FixtureOwner {
 /// A store with a clock that advances only when a test moves it.
 pub(crate) struct DeliveryFixture {
     pub(crate) database: TestDatabase,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) queue: TestJobQueue,
     pub(crate) owners: Arc<TestOwners>,
     pub(crate) clock: Arc<ManualClock>,

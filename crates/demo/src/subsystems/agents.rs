@@ -104,7 +104,7 @@ async fn run_demo(
 
     let (head, event_counts) =
         timeout(WAIT_MAX, Box::pin(organization.wait_for_logged_events())).await.map_err(|_| {
-            CommandError::new(CommandExitCode::Unreachable, "the messages were not written to the line")
+            CommandError::new(CommandExitCode::Unreachable, "the messages were not written to the event log")
         })??;
     let proving =
         evidence::gather(context, &organization.client, head.stream(), node.data(), head.head_sequence);

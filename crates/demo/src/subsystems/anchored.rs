@@ -14,7 +14,7 @@ use bowline_commands::chains::endpoint;
 use bowline_commands::operate::serve::stop_signal;
 use bowline_commands::verify;
 use bowline_evm::EvmRpcClient;
-use bowline_gateway::responses::CommitmentAnswer;
+use bowline_gateway::responses::CommitmentResponse;
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;
@@ -153,7 +153,7 @@ impl DevChain {
         let call = Call::get(&["api", "v1", "ves", "commitments"]).stream(stream).query("all", Some(true));
         loop {
             let page: answers::Commitments = client.json(&call).await?;
-            let listed = page.commitments.iter().map(|raw| answers::parse::<CommitmentAnswer>(raw.get()));
+            let listed = page.commitments.iter().map(|raw| answers::parse::<CommitmentResponse>(raw.get()));
             let mut listed = listed.collect::<Result<Vec<_>, _>>()?;
             if listed.iter().all(|commitment| commitment.is_anchored) {
                 return Ok(listed.pop().and_then(|last| last.chain_tx_hash));

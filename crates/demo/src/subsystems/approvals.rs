@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use bowline_approvals::proof::{Proven, Pins, hash_of_document, page, verify};
+use bowline_approvals::proof::{Pins, Proven, hash_of_document, page, verify};
 use bowline_approvals::responses::{Approval, FullPersonProfile, SignInSessionResponse, WorkflowResponse};
 use bowline_client::answers::SequencerKeys;
 use bowline_client::{ApiKey, Call, Client};

@@ -108,7 +108,7 @@ async fn run_demo(
     let events = recorded_event_data(&casper.recording);
     let bar = progress::count(context.quiet(), Some(events.len() as u64));
     bar.set_message("receiving the node's events");
-    let stream = with_timeout("not all events are on the line", async {
+    let stream = with_timeout("not all events are in the event log", async {
         loop {
             let status: CasperStatus = client.json(&Call::get(&["api", "v1", "casper", "status"])).await?;
             let count = status.events;

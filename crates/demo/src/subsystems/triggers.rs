@@ -174,7 +174,7 @@ async fn run_demo(
     let mut ratings = Vec::new();
     for (score, mined, at) in given {
         let event =
-            with_timeout("an event is not on the line", wait_for_indexed_event(&client, &mined)).await?;
+            with_timeout("an event is not in the event log", wait_for_indexed_event(&client, &mined)).await?;
         let dry_run_body = json!({ "event_id": event.id });
         let call = Call::post(&["api", "v1", "triggers", &trigger_id, "dry-run"], &dry_run_body)?;
         let dry_run: ApiResponseEnvelope<DryRunResult> = client.json(&as_organization(call)).await?;

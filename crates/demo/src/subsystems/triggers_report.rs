@@ -145,7 +145,7 @@ impl TriggersDemoReport<'_> {
             false => (format!("  {bowline} serve --data {data} &\n"), format!("{bowline} --data {data}")),
         };
         let gone = if self.chain.is_started_by_demo && !options.serve {
-            "\nThe demo's temporary chain has stopped; its events remain on the line."
+            "\nThe demo's temporary chain has stopped; its events remain in the event log."
         } else {
             ""
         };

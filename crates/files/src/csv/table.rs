@@ -7,7 +7,6 @@ use std::io::Read as _;
 
 use csv::{ReaderBuilder, StringRecord};
 
-
 const COLUMNS_MAX: usize = 500;
 /// The headings of an export must appear within this many lines.
 const TITLE_LINES_MAX: usize = 20;

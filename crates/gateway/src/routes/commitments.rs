@@ -4,11 +4,11 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::{CommitRange, commitment_json};
 use bowline_http::{
     ApiError, JsonBody, PathParams, Principal, QueryStringParams, ResponseBudget, readable_commitment,
     schemas,
 };
-use bowline_line::{CommitRange, commitment_json};
 use bowline_store::{CommitmentFilter, CommitmentOrigin, CommitmentRecord, Permission};
 use bowline_types::{BatchId, StoreId, StreamId, TenantId};
 use serde::{Deserialize, Serialize};

@@ -5,10 +5,10 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::{CorrectionRequest, commitment_json};
 use bowline_http::{
     AccessControl, ApiError, JsonBody, LongWorkKind, PathParams, Principal, readable_commitment, schemas,
 };
-use bowline_line::{CorrectionRequest, commitment_json};
 use bowline_store::Permission;
 use bowline_types::{BatchId, Code, StoreId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub(super) async fn check(
     principal.require(Permission::Read)?;
     readable_commitment(api.line.store.as_ref(), &principal, batch_id).await?;
     let missing = || ApiError::new(Code::BatchNotFound, format!("there is no commitment {batch_id}"));
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?;
     let check = api.line.commitments.check(batch_id).await?.ok_or_else(missing)?;
     let commitment = &check.record.commitment;
     Ok(Json(CommitmentCheck {

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use axum::Json;
 use axum::extract::{ConnectInfo, State};
 use axum::http::{Extensions, HeaderMap};
+use bowline_event_log::checks::HealthCheckMetrics;
 use bowline_http::ApiError;
-use bowline_line::checks::HealthCheckMetrics;
 
 use super::health::authorize_metrics_access;
 use crate::response_schemas;

@@ -7,10 +7,10 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::{DeadLetterRetryResult, RETRY_BATCH_MAX, RetryOutcome};
 use bowline_http::{
     ApiError, EmptyJsonBody, JsonBody, PathParams, Principal, QueryStringParams, ResponseBudget, schemas,
 };
-use bowline_line::{DeadLetterRetryResult, RETRY_BATCH_MAX, RetryOutcome};
 use bowline_store::{
     DeadLetter, DeadLetterCursor, DeadLetterFilter, DeadLetterOrder, LetterReason, LetterStatus, Permission,
 };
@@ -102,7 +102,7 @@ pub struct DeadLetterResponse {
     pub error_message: String,
     /// The follower that set the event aside.
     pub follower: Option<String>,
-    /// The event's sequence number, if it is on the line.
+    /// The event's sequence number, if it is in the event log.
     pub sequence_number: Option<u64>,
     /// Retries so far.
     pub retry_count: u32,
@@ -148,7 +148,7 @@ pub struct DeadLetterRetryResponse {
     /// Its event.
     #[schema(value_type = String, format = "uuid")]
     pub event_id: EventId,
-    /// `taken` (accepted by the line), `refused` (rejected again) or `handed` (passed to its follower).
+    /// `taken` (accepted by the event log), `refused` (rejected again) or `handed` (passed to its follower).
     pub outcome: String,
     /// The event's sequence number, if it was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]

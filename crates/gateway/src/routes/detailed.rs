@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, AuthMode, Principal};
-use bowline_line::checks::{
+use bowline_event_log::checks::{
     AuthenticationMode, BreakerFacts, CacheFacts, ClientConnectionFacts, DiskFacts, FollowerFacts,
     ListenFacts, NodeFacts, PoolFacts, ProcessFacts, QueueFacts, SequencerFacts, StoreProbeFacts, StreamLag,
     StreamsFacts,
 };
+use bowline_http::{ApiError, AuthMode, Principal};
 use bowline_runtime::{BreakerState, FailureStreak, MetricsSnapshot};
 use bowline_store::StreamHead;
 

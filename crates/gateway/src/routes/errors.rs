@@ -2,8 +2,8 @@
 //!
 //! This module chooses each error's code and details. The database's own messages appear only in the log.
 
+use bowline_event_log::{AppendError, CorrectionError, ProveError};
 use bowline_http::ApiError;
-use bowline_line::{AppendError, CorrectionError, ProveError};
 use serde_json::json;
 
 /// Converts an append error.

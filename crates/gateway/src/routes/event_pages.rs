@@ -4,8 +4,8 @@
 //! A page ends exactly where a single read would have ended it. Payloads are passed through as their stored
 //! text.
 
+use bowline_event_log::ErasureRecords;
 use bowline_http::{ApiError, CHUNK_BYTES, CHUNK_ITEMS_MAX, Principal, ResponseChunk, ResponseChunkSource};
-use bowline_line::ErasureRecords;
 use bowline_store::{HeadsQuery, ReadQuery, key_bundles};
 use bowline_types::{StreamId, TenantId, public_tenant};
 

@@ -2,7 +2,7 @@
 //!
 //! Shapes are composed as text, so a payload is never parsed or rewritten.
 
-use bowline_line::ErasureRecords;
+use bowline_event_log::ErasureRecords;
 use bowline_store::StoredEvent;
 use bowline_store::key_bundles::MlDsaSignatures;
 

@@ -7,10 +7,10 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use bowline_event_log::ErasureRecords;
 use bowline_http::{
     ApiError, PathParams, Principal, QueryStringParams, ResponseBudget, StreamQuery, StreamingClient, schemas,
 };
-use bowline_line::ErasureRecords;
 use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent, StreamHead, key_bundles};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::Receipt;

@@ -5,8 +5,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::explain::{ExplainedEvent, LifecycleStep, LifecycleStepStatus};
 use bowline_http::{ApiError, PathParams, Principal, QueryStringParams, ResponseBudget};
-use bowline_line::explain::{ExplainedEvent, LifecycleStep, LifecycleStepStatus};
 use bowline_store::{DeadLetterFacts, Permission};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ pub struct EventExplanation {
     params(("event_id" = String, Path, description = "The event's id, or at least its first 8 digits"), ExplainQuery), responses(
     (status = 200, description = "The event's history", body = EventExplanation),
     (status = 400, description = "The ID exists in several streams (specify one), or the prefix matches several IDs"),
-    (status = 404, description = "`EVENT_NOT_FOUND`: not on the line or among the dead letters")))]
+    (status = 404, description = "`EVENT_NOT_FOUND`: not in the event log or among the dead letters")))]
 pub(super) async fn explain(
     State(api): State<GatewayState>,
     principal: Principal,
@@ -132,9 +132,9 @@ pub(super) async fn explain(
         let tenant = if principal.store_ids.is_empty() { principal.tenant_id } else { public_tenant() };
         let viewer = Some(tenant).filter(|tenant| *tenant != TenantId::NIL);
         let subject = ExplainedEvent { event, viewer };
-        let mut chapters = Vec::new();
+        let mut steps = Vec::new();
         for source in api.lifecycle_sources.iter() {
-            chapters.extend(source.lifecycle_steps(&subject).await?.into_iter().map(to_response));
+            steps.extend(source.lifecycle_steps(&subject).await?.into_iter().map(to_response));
         }
         let StreamId { tenant_id, store_id } = *stream;
         let sequence_number = Some(sequence_number);
@@ -144,7 +144,7 @@ pub(super) async fn explain(
             tenant_id,
             store_id,
             sequence_number,
-            chapters,
+            chapters: steps,
         }));
     }
     let letters = api.line.store.dead_letters_of_event(event_id).await?;
@@ -204,19 +204,19 @@ fn explain_dead_letter(letter: DeadLetterFacts) -> EventExplanation {
     let StreamId { tenant_id, store_id } = letter.stream;
     let summary =
         format!("rejected: {}", if letter.message.is_empty() { &letter.reason } else { &letter.message });
-    let chapter = LifecycleStep::failed("refused", letter.created_at, summary)
+    let step = LifecycleStep::failed("refused", letter.created_at, summary)
         .with_detail("reason", &letter.reason)
         .with_detail("kept_as", "dead letter")
         .with_detail("status", &letter.status)
         .with_detail("retries", letter.retries);
-    let chapters = vec![to_response(chapter)];
+    let steps = vec![to_response(step)];
     EventExplanation {
         event_id: letter.event_id,
         state: "refused".to_owned(),
         tenant_id,
         store_id,
         sequence_number: None,
-        chapters,
+        chapters: steps,
     }
 }
 

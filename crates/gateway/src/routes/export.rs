@@ -10,9 +10,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use bowline_event_log::export::{ExportCheckpoint, StreamExport};
+use bowline_event_log::{CheckpointError, CheckpointKind, RangeErasureEventReader};
 use bowline_http::{ApiError, QueryStringParams, ResponseChunk, ResponseChunkSource, StreamingClient};
-use bowline_line::export::{ExportCheckpoint, StreamExport};
-use bowline_line::{CheckpointError, CheckpointKind, RangeErasureEventReader};
 use bowline_store::{
     CommitmentChainQuery, CommitmentRecord, Engine, Permission, StoreError, archive, erasures,
 };

@@ -8,10 +8,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use bowline_event_log::{SharedSigner, SharedTailReader};
 use bowline_http::{
     ApiError, EventSource, LastEventId, Principal, QueryStringParams, StreamEnd, StreamingClient,
 };
-use bowline_line::{SharedSigner, SharedTailReader};
 use bowline_store::Permission;
 use bowline_types::{StoreId, StreamId, TenantId};
 use serde::Deserialize;

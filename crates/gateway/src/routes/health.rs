@@ -12,7 +12,7 @@ use axum::http::{Extensions, HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bowline_http::ApiError;
 use bowline_runtime::PlantedDefect;
-use bowline_store::{DiskSpaceState, LineStore, StoreError, WriteGate};
+use bowline_store::{DiskSpaceState, EventLogStore, StoreError, WriteGate};
 use bowline_types::{Code, Timestamp};
 use metrics::gauge;
 use serde::{Deserialize, Serialize};
@@ -174,7 +174,7 @@ pub(super) enum DatabaseState {
 
 impl DatabaseState {
     /// Probes the store with a write. A store that does not respond in time is considered unreachable.
-    pub(super) async fn probe(store: &dyn LineStore, time_max: Duration) -> Self {
+    pub(super) async fn probe(store: &dyn EventLogStore, time_max: Duration) -> Self {
         let error = match tokio::time::timeout(time_max + store.network_allowance(), store.try_write()).await
         {
             Ok(Ok(())) => return Self::Writable,

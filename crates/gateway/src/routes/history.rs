@@ -7,10 +7,10 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
-use bowline_http::{ApiError, Principal, QueryStringParams};
-use bowline_line::checks::{
+use bowline_event_log::checks::{
     CHECKS, EventLogFacts, HealthCheckMetrics, HealthProbeFailure, HealthProbeResponse, NodeFacts,
 };
+use bowline_http::{ApiError, Principal, QueryStringParams};
 use bowline_runtime::{NamedFinding, PlantedDefect};
 use bowline_store::{DiskSpaceState, WriteGate};
 use bowline_types::Timestamp;

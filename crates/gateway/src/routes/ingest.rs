@@ -9,11 +9,11 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use bowline_event_log::{count_rejection, parse_submitted};
 use bowline_http::{
     AccessControl, ApiError, LongWorkKind, PerEventRateLimitedPrincipal, Principal, RawBody,
     deserialize_with_path, schemas,
 };
-use bowline_line::{count_rejection, parse_submitted};
 use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::key_bundles::MlDsaSignatures;
@@ -238,7 +238,7 @@ pub(super) async fn ingest(
     payer.charge(parsed.as_ref().map_or(1, |batch| batch.events)).await?;
     let principal = payer.principal;
     let batch = parsed?;
-    let _turn = match batch.events > SHORT_BATCH_EVENTS_MAX {
+    let _permit = match batch.events > SHORT_BATCH_EVENTS_MAX {
         true => Some(access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?),
         false => None,
     };

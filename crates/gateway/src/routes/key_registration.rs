@@ -4,8 +4,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use bowline_event_log::SecurityProfile;
 use bowline_http::{ApiError, JsonBody, Principal};
-use bowline_line::SecurityProfile;
 use bowline_store::key_bundles::{self, ENCRYPTION_KEYS_MAX};
 use bowline_store::{
     AGENT_RECORDS_MAX, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, KeyRegistrationOutcome, Permission,

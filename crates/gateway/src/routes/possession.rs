@@ -37,7 +37,7 @@ impl UnverifiedAgentKey<'_> {
     /// `INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE`, `MISSING_REQUIRED_FIELD`, or `INVALID_FIELD_VALUE` for one
     /// of the node's own agents.
     pub(super) fn verify_possession(self, api: &GatewayState) -> Result<AgentPublicKey, ApiError> {
-        if bowline_line::authorship::is_node_agent(self.agent_id) {
+        if bowline_event_log::authorship::is_node_agent(self.agent_id) {
             return Err(ApiError::field("agentId", "is reserved for the node's own events"));
         }
         let key = AgentPublicKey::parse_hex(self.public_key)

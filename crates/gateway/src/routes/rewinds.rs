@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, AuditAction, JsonBody, Principal};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_store::continuity::epochs::{self, ContinuityStatus, EpochStage};
 use bowline_store::continuity::{AcknowledgedEventPosition, ContinuityEpoch, inbox, late_losses, marks};
 use bowline_types::{TenantId, Timestamp};
@@ -152,7 +152,7 @@ fn needs_acceptance(epoch: &ContinuityEpoch) -> bool {
         && matches!(epoch.stage, EpochStage::Halted | EpochStage::Recorded)
 }
 
-async fn describe(api: &GatewayState, store: &dyn LineStore) -> Result<Json<RewindStatus>, ApiError> {
+async fn describe(api: &GatewayState, store: &dyn EventLogStore) -> Result<Json<RewindStatus>, ApiError> {
     let own = api.line.store.engine();
     let mut status = RewindStatus::from(epochs::status(store).await?);
     status.is_halted |= own.continuity().is_closed();

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_event_log::checks::METRICS_READ;
 use bowline_gateway::{
     ApiSurface, Config, DrainFlag, GatewayDependencies, GatewayService, SubsystemContributions,
 };
 use bowline_http::Error;
-use bowline_line::checks::METRICS_READ;
 use bowline_runtime::{Clock, ShutdownSignal, SystemClock};
 use bowline_schemas::SchemaRegistry;
-use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{EventLogStore, SqliteConfig, SqliteStore};
 use bowline_types::{Limits, Secret};
 use bowline_ves::{SecretKey, SequencerSigner};
 use serde_json::Value;
@@ -92,7 +92,7 @@ impl TestGateway {
 }
 
 fn dependencies(
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     drain: DrainFlag,
     serves: ApiSurface,
     parts: SubsystemContributions,
@@ -100,9 +100,9 @@ fn dependencies(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let key = SecretKey::from_seed([1; 32]);
     let signer = Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key });
-    let (_, line) = bowline_line::EventLogService::build(
-        &bowline_line::Config::default(),
-        bowline_line::EventLogDependencies {
+    let (_, line) = bowline_event_log::EventLogService::build(
+        &bowline_event_log::Config::default(),
+        bowline_event_log::EventLogDependencies {
             store: Arc::clone(&store),
             signer,
             clock: Arc::clone(&clock),

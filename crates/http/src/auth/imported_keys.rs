@@ -7,7 +7,7 @@
 
 use argon2::{Argon2, Params, PasswordHash, PasswordVerifier as _};
 use bowline_runtime::compute;
-use bowline_store::{ApiKeyAncestor, ApiKeyRecord, LineStore, StoreError, shared_records};
+use bowline_store::{ApiKeyAncestor, ApiKeyRecord, EventLogStore, StoreError, shared_records};
 use bowline_types::{Code, Secret, Timestamp};
 use bowline_ves::Hash;
 use sha2::{Digest as _, Sha256};
@@ -54,7 +54,7 @@ impl ImportedKey {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn save(&self, store: &dyn LineStore) -> Result<bool, StoreError> {
+    pub async fn save(&self, store: &dyn EventLogStore) -> Result<bool, StoreError> {
         let name = record_name(self.placeholder_hash());
         let stored =
             shared_records::compare_and_swap(&store.engine(), &name, None, self.argon2_hash.clone()).await?;
@@ -80,7 +80,7 @@ impl ImportedKeyVerifier {
     /// Creates the record of a key that has none, if it is a usable imported key.
     pub(super) async fn adopt(
         &self,
-        store: &dyn LineStore,
+        store: &dyn EventLogStore,
         key: &str,
         now: Timestamp,
     ) -> Result<Option<ApiKeyRecord>, ApiError> {

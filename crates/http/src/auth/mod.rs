@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, header};
 use bowline_runtime::Clock;
-use bowline_store::{ApiKeyAncestor, ApiKeyRecord, ChangeKind, LineStore, Permission};
+use bowline_store::{ApiKeyAncestor, ApiKeyRecord, ChangeKind, EventLogStore, Permission};
 use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId, Timestamp, public_tenant};
 use bowline_ves::Hash;
 use metrics::{counter, gauge};
@@ -197,7 +197,7 @@ pub(crate) struct Authenticator {
     tokens: Option<token::BearerTokenVerifier>,
     sessions: Arc<BrowserSessionStore>,
     pub(crate) sso: Option<Arc<SsoProvider>>,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     cache: Mutex<Cache<Hash, CachedPrincipal>>,
     ttl: Duration,
@@ -207,7 +207,7 @@ pub(crate) struct Authenticator {
 impl Authenticator {
     pub(crate) fn new(
         config: &AuthConfig,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
         registry: Option<Arc<dyn ClusterApiKeyRegistry>>,
     ) -> Self {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_runtime::Clock;
-use bowline_store::{BrowserSessionRecord, LineStore, SessionLimits, StoreError};
+use bowline_store::{BrowserSessionRecord, EventLogStore, SessionLimits, StoreError};
 use bowline_types::{Code, Secret, Timestamp};
 use bowline_ves::Hash;
 use quick_cache::unsync::Cache;
@@ -58,7 +58,7 @@ impl NewBrowserSession {
 /// Manages all browser sessions.
 #[derive(Debug)]
 pub(super) struct BrowserSessionStore {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     /// The idle timeout.
     idle_max: Duration,
@@ -67,7 +67,7 @@ pub(super) struct BrowserSessionStore {
 
 impl BrowserSessionStore {
     /// Sessions in this store, each of which ends after `idle_max` without a request.
-    pub(super) fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, idle_max: Duration) -> Self {
+    pub(super) fn new(store: Arc<dyn EventLogStore>, clock: Arc<dyn Clock>, idle_max: Duration) -> Self {
         Self { store, clock, idle_max, cache: Mutex::new(Cache::new(CACHED_SESSIONS_MAX)) }
     }
 

@@ -8,7 +8,7 @@ use bowline_http::{
     AccessControl, ApiError, ApiKeySecret, AuthMode, ClientAddress, OrganizationPrincipal,
     PerEventRateLimitedPrincipal, Principal, SessionOrLinkRequest,
 };
-use bowline_store::{ApiKeyRecord, LineStore, Permission};
+use bowline_store::{ApiKeyRecord, EventLogStore, Permission};
 use bowline_types::{TenantId, Timestamp};
 use reqwest::Method;
 use serde_json::json;
@@ -47,7 +47,7 @@ fn routes() -> Router {
 }
 
 /// Creates a tenant with a read-write API key and an optional rate limit.
-async fn create_tenant_key(store: &dyn LineStore, rate_limit: Option<u32>) -> (TenantId, String) {
+async fn create_tenant_key(store: &dyn EventLogStore, rate_limit: Option<u32>) -> (TenantId, String) {
     let tenant_id = TenantId::random();
     let key = ApiKeySecret::generate(tenant_id).unwrap();
     let record = ApiKeyRecord {
@@ -162,9 +162,10 @@ async fn guest_requests_count_against_the_tenant_rate_limit() {
     let mut setup = ListenerSetup::new().await;
     setup.config.rate_limits.per_minute = 2;
     let tenant_id = TenantId::random();
-    let guest = move |guest: SessionOrLinkRequest| async move { guest.admit(tenant_id).await.map(|()| "in") };
-    let listener = setup.serve(Router::new().route("/guest", get(guest))).await;
-    let send_request = || listener.send(listener.request(Method::GET, "/guest"));
+    let handler =
+        move |request: SessionOrLinkRequest| async move { request.admit(tenant_id).await.map(|()| "in") };
+    let listener = setup.serve(Router::new().route("/link", get(handler))).await;
+    let send_request = || listener.send(listener.request(Method::GET, "/link"));
     assert_eq!((send_request().await.text, send_request().await.text), ("in".to_owned(), "in".to_owned()));
     assert_eq!(send_request().await.error(), (429, "RATE_LIMIT_EXCEEDED".to_owned()));
 }

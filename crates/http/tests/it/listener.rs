@@ -12,7 +12,7 @@ use bowline_http::{
     with_common_middleware,
 };
 use bowline_runtime::{ShutdownSignal, SystemClock};
-use bowline_store::{ApiKeyRecord, LineStore, Permission, SqliteConfig, SqliteStore};
+use bowline_store::{ApiKeyRecord, EventLogStore, Permission, SqliteConfig, SqliteStore};
 use bowline_types::{Limits, Secret, TenantId, Timestamp};
 use reqwest::header::HeaderMap;
 use serde_json::Value;
@@ -37,7 +37,7 @@ pub(crate) struct ListenerSetup {
     pub(crate) limits: Limits,
     pub(crate) server_limits: ServerLimits,
     pub(crate) tls: TlsConfig,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     folder: TempDir,
 }
 

@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use bowline_http::{
     AccessControl, ApiError, BrowserSessionCookie, NewBrowserSession, Principal, TokenClaims, sign_token,
 };
-use bowline_store::{BrowserSessionRecord, DescendantKeyPolicy, LineStore, SessionLimits};
+use bowline_store::{BrowserSessionRecord, DescendantKeyPolicy, EventLogStore, SessionLimits};
 use bowline_types::{Secret, TenantId, Timestamp};
 use bowline_ves::Hash;
 use reqwest::{Method, RequestBuilder};
@@ -149,7 +149,7 @@ fn hash_of(cookie: &str) -> Hash {
 }
 
 async fn insert_session(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     cookie: &str,
     credential_hash: Hash,
     begun_at: Timestamp,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bowline_casper::history::{self, KEY_FILE, OriginalSidecarEvent};
 use bowline_causation::is_imported_history;
-use bowline_line::own_key_id;
+use bowline_event_log::own_key_id;
 use bowline_node::DataFolder;
 use bowline_runtime::compute;
 use bowline_store::history::{OriginalPosition, append};

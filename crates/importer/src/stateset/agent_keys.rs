@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use bowline_line::authorship::is_node_agent;
+use bowline_event_log::authorship::is_node_agent;
 use bowline_store::{
     AgentKeyChange, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, KeyChangeOutcome,
     KeyRegistrationOutcome, key_bundles,

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use bowline_line::authorship::check_unreserved;
+use bowline_event_log::authorship::check_unreserved;
 use bowline_store::history::OriginalPosition;
 use bowline_types::{AgentId, CommandId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{

@@ -7,8 +7,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::IntoResponse;
+use bowline_event_log::{AppendError, EventLogHandle, NodeAgentKeyError, own_key_id};
 use bowline_http::{AccessControl, ApiError, ItemResponse, PathParams, RawBody, SessionOrLinkRequest, data};
-use bowline_line::{AppendError, EventLogHandle, NodeAgentKeyError, own_key_id};
 use bowline_store::{AppendOutcome, Engine, VerifiedBatch};
 use bowline_types::{Code, EventId};
 use bowline_ves::{Envelope, Rejection, SecretKey, sign_envelope};
@@ -50,7 +50,7 @@ pub(super) enum InboundReceipts {
     request_body(content = serde_json::Value, content_type = "application/json", description = "The message, in the source's format"),
     responses(
     (status = 200, description = "The event is durable, or all events of a batch are", body = ItemResponse<InboundReceipts>),
-    (status = 400, description = "The message is malformed, or the line rejected the event"),
+    (status = 400, description = "The message is malformed, or the event log rejected the event"),
     (status = 401, description = "`INVALID_TOKEN`: an unknown source, or an invalid signature, timestamp or token"),
     (status = 403, description = "The source's signing key is revoked"),
     (status = 409, description = "`ALREADY_EXISTS`: another writer has used the event's ID"),
@@ -60,7 +60,7 @@ pub(super) enum InboundReceipts {
 pub(super) async fn receive(
     State(state): State<InboundRoutes>,
     access: AccessControl,
-    guest: SessionOrLinkRequest,
+    link_request: SessionOrLinkRequest,
     PathParams((organization, name)): PathParams<(String, String)>,
     headers: HeaderMap,
     incoming: axum::extract::Request,
@@ -73,14 +73,14 @@ pub(super) async fn receive(
     let batched = if sender.format == InboundFormat::CloudEvents { split_batch(&request) } else { None };
     let singles = match batched {
         None => {
-            return Box::pin(ingest_message(&sender, &access, &guest, &request))
+            return Box::pin(ingest_message(&sender, &access, &link_request, &request))
                 .await
                 .map(InboundReceipts::One)
                 .map(data);
         }
         Some(Ok(singles)) => singles,
         Some(Err(problem)) => {
-            guest.admit(sender.source.stream.tenant_id).await?;
+            link_request.admit(sender.source.stream.tenant_id).await?;
             dead_letters::store_dead_letter(line, &sender.source, None, &request, &problem).await?;
             return Err(ApiError::new(Code::InvalidRequestBody, problem));
         }
@@ -88,7 +88,7 @@ pub(super) async fn receive(
     let mut receipts = Vec::new();
     let mut rejection = None;
     for (index, single) in singles.iter().enumerate() {
-        match Box::pin(ingest_message(&sender, &access, &guest, single)).await {
+        match Box::pin(ingest_message(&sender, &access, &link_request, single)).await {
             Ok(receipt) => receipts.push(receipt),
             // Senders do not retry a rejected batch, so continue in order not to lose the remaining valid
             // events.
@@ -171,14 +171,14 @@ async fn authenticate<'s>(
 async fn ingest_message(
     sender: &AuthenticatedSource<'_>,
     access: &AccessControl,
-    guest: &SessionOrLinkRequest,
+    link_request: &SessionOrLinkRequest,
     request: &InboundRequest<'_>,
 ) -> Result<InboundReceipt, ApiError> {
     let &AuthenticatedSource { line, ref source, format, ref signing_key } = sender;
     let tenant_id = source.stream.tenant_id;
     let now = line.clock.now();
     // GitHub does not retry, so its rate-limited messages are stored as dead letters.
-    let admission = match guest.admit(tenant_id).await {
+    let admission = match link_request.admit(tenant_id).await {
         Err(error) if format != InboundFormat::GitHub => return Err(error),
         admission => admission,
     };

@@ -14,7 +14,7 @@ use crate::source::InboundSecretsKey;
 /// The state of these routes.
 #[derive(Clone)]
 pub(crate) struct InboundRoutes {
-    pub(crate) line: bowline_line::EventLogHandle,
+    pub(crate) line: bowline_event_log::EventLogHandle,
     pub(crate) key: Arc<InboundSecretsKey>,
 }
 

@@ -167,7 +167,7 @@ pub(super) async fn events(
     };
     let bytes_max = FOUND_BYTES_MAX / streams.len().max(1);
     // Pages are built in memory, so concurrent requests from one tenant are queued.
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, principal.tenant_id).await?;
     response_budget.reserve(VALUES_BYTES).await?;
     let (found, start) = loop {
         let mut found = ChainEventMatches::default();

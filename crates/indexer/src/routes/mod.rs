@@ -19,7 +19,7 @@ pub struct IndexerRoutes {
     /// The status of this process's chains.
     pub indexer: IndexerHandle,
     /// The event log that holds the chains' events.
-    pub line: bowline_line::EventLogHandle,
+    pub line: bowline_event_log::EventLogHandle,
     /// Whether this process indexes.
     pub runs_here: bool,
     /// The IDs of the chains that are no longer indexed.

@@ -58,7 +58,7 @@ pub struct RescanResponse {
 /// and nothing is delivered twice. Replaces the chain's previous rescan.
 #[utoipa::path(post, path = "/api/v1/indexer/rescans", operation_id = "rescan_chain", tag = "chains", request_body = RescanRequest, responses(
     (status = 202, description = "The rescan was requested", body = ItemResponse<RescanResponse>),
-    (status = 400, description = "`INVALID_FIELD_VALUE`: the chain is not indexed, or its blocks are not on the line yet")))]
+    (status = 400, description = "`INVALID_FIELD_VALUE`: the chain is not indexed, or its blocks are not in the event log yet")))]
 pub(super) async fn rescan(
     State(state): State<IndexerRoutes>,
     principal: Principal,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bowline_indexer::{Config, IndexedChainConfig};
-use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{EventLogStore, SqliteConfig, SqliteStore};
 use bowline_types::Secret;
 use serde_json::{Value, json};
 
@@ -102,7 +102,7 @@ async fn real_registration_receipt_yields_four_events() {
     let endpoint = MockRpcEndpoint::start(mock_response).await;
     let folder = tempfile::tempdir().unwrap();
     let (store, _) = SqliteStore::open(SqliteConfig::new(folder.path().join("line.db"))).await.unwrap();
-    let store: Arc<dyn LineStore> = Arc::new(store);
+    let store: Arc<dyn EventLogStore> = Arc::new(store);
     let chain = IndexedChainConfig {
         chain_id: 84_532,
         rpc_urls: Secret::new(endpoint.url()),

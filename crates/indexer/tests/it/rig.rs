@@ -10,7 +10,7 @@ use bowline_indexer::{
 };
 use bowline_runtime::{ShutdownSignal, SystemClock};
 use bowline_store::{
-    AgentKeyFilter, DatabaseSchema, LineStore, ReadQuery, SnapshotSourceRows, SourceInconsistency,
+    AgentKeyFilter, DatabaseSchema, EventLogStore, ReadQuery, SnapshotSourceRows, SourceInconsistency,
     SqliteConfig, SqliteSnapshot, SqliteStore, StoreSnapshot, StoredEvent,
 };
 use bowline_types::{Secret, chain_agent, chain_source, chain_stream};
@@ -29,7 +29,7 @@ pub(crate) const CHAIN: u64 = 31_337;
 pub(crate) struct IndexerFixture {
     pub(crate) anvil: Anvil,
     pub(crate) deployed: DeployedRegistries,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) config: Config,
     folder: TempDir,
 }
@@ -82,7 +82,7 @@ impl IndexerFixture {
         Self::with_store(Arc::new(store), folder).await
     }
 
-    pub(crate) async fn with_store(store: Arc<dyn LineStore>, folder: TempDir) -> IndexerFixture {
+    pub(crate) async fn with_store(store: Arc<dyn EventLogStore>, folder: TempDir) -> IndexerFixture {
         let anvil = Anvil::start(&[]);
         let deployed = DeployedRegistries::deploy(&anvil).await;
         let config = config(anvil.url(), &deployed);
@@ -177,7 +177,7 @@ pub(crate) fn config(urls: &str, deployed: &DeployedRegistries) -> Config {
 }
 
 /// Starts an indexer with the key of that seed.
-pub(crate) fn start(config: &Config, store: &Arc<dyn LineStore>, seed: u8) -> RunningIndexer {
+pub(crate) fn start(config: &Config, store: &Arc<dyn EventLogStore>, seed: u8) -> RunningIndexer {
     let signer = SequencerSigner {
         sequencer_id: Uuid::from_u128(33),
         key_version: 1,
@@ -217,7 +217,7 @@ pub(crate) fn unretracted_logs_in(events: &[StoredEvent]) -> Vec<(u64, u64, Stri
 
 /// Reads a chain's stream, and asserts that its sequence numbers have no gaps and that every signature
 /// verifies.
-pub(crate) async fn read_verified_stream(store: &Arc<dyn LineStore>, chain: u64) -> Vec<StoredEvent> {
+pub(crate) async fn read_verified_stream(store: &Arc<dyn EventLogStore>, chain: u64) -> Vec<StoredEvent> {
     let stream = chain_stream(chain);
     let keys =
         store.agent_keys(AgentKeyFilter::new(stream.tenant_id, Some(chain_agent(chain)), 100)).await.unwrap();

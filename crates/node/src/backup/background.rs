@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bowline_event_log::checks::BackupFacts;
 use bowline_gateway::{BackupOperation, BackupService, BackupStartError, BackupSummary};
-use bowline_line::checks::BackupFacts;
 use bowline_runtime::{Clock, Fact, async_trait};
 
 use super::keep::map_newest;

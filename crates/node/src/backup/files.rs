@@ -94,7 +94,8 @@ impl SubsystemFileSource {
                     if part.name() != "cluster"
                         && !fetched.statuses.iter().any(|mark| mark.part == part.name())
                     {
-                        let absent = "the running node did not provide these files; stop it and repeat the backup";
+                        let absent =
+                            "the running node did not provide these files; stop it and repeat the backup";
                         fetched.statuses.push(SubsystemBackupStatus {
                             part: part.name().to_owned(),
                             absent: Some(absent.to_owned()),

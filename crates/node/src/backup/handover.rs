@@ -218,10 +218,7 @@ async fn write_response(stream: &mut UnixStream, response: &FileCopyResponse) {
 }
 
 /// Runs `work` with the socket's path. Systems limit its length, so a long path is given relative to the open folder.
-fn with_socket_path<T>(
-    data: &Path,
-    work: impl FnOnce(PathBuf) -> io::Result<T>,
-) -> io::Result<T> {
+fn with_socket_path<T>(data: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> io::Result<T> {
     let path = data.join(SOCKET);
     if path.as_os_str().len() <= PATH_BYTES_MAX {
         return work(path);

@@ -28,7 +28,7 @@ const HOUR_MICROS: u64 = 3_600_000_000;
 #[derive(Debug)]
 pub(crate) struct BackupSchedule {
     backups: BackgroundBackups,
-    line: bowline_line::EventLogHandle,
+    line: bowline_event_log::EventLogHandle,
     interval_hours: u32,
     keep: usize,
 }
@@ -38,7 +38,7 @@ impl BackupSchedule {
     pub(crate) fn new(
         config: &Config,
         backups: Option<BackgroundBackups>,
-        line: &bowline_line::EventLogHandle,
+        line: &bowline_event_log::EventLogHandle,
     ) -> Option<Self> {
         if config.backup.interval_hours == 0 {
             return None;

@@ -183,7 +183,7 @@ pub(super) async fn open_migrated(file: &Path) -> Result<SqliteSnapshot, BackupE
         drop(snapshot);
         let config = SqliteConfig { readers: 1, schema: schema(), ..SqliteConfig::new(file) };
         let (store, _) = SqliteStore::open(config).await.map_err(unusable)?;
-        bowline_store::LineStore::close(&store).await;
+        bowline_store::EventLogStore::close(&store).await;
         snapshot = SqliteSnapshot::open(file, &schema()).await.map_err(unusable)?;
     }
     Ok(snapshot)

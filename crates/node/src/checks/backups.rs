@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bowline_line::checks::BackupFacts;
+use bowline_event_log::checks::BackupFacts;
 use bowline_runtime::Fact;
 use bowline_types::Timestamp;
 

@@ -5,7 +5,6 @@
 
 #[cfg(feature = "chain")]
 mod accumen;
-mod removed;
 mod aws;
 mod backup;
 #[cfg(feature = "agents")]
@@ -14,6 +13,7 @@ mod environment;
 mod load;
 mod numbers;
 mod originals;
+mod removed;
 mod roles;
 mod shown;
 #[cfg(feature = "casper")]
@@ -49,7 +49,7 @@ pub struct Config {
     pub data: PathBuf,
     /// The roles that this process runs.
     pub roles: ProcessRoles,
-    /// The database that stores the line.
+    /// The database that stores the event log.
     pub store: StoreConfig,
     /// The optional Redis connection.
     #[cfg(feature = "triggers")]
@@ -59,7 +59,7 @@ pub struct Config {
     /// The signer of receipts.
     pub sequencer: SequencerConfig,
     /// Ordering, limits, commitments.
-    pub line: bowline_line::Config,
+    pub line: bowline_event_log::Config,
     /// Workflows with signed steps.
     #[cfg(feature = "approvals")]
     pub approvals: bowline_approvals::Config,
@@ -120,7 +120,7 @@ impl Default for Config {
             redis: bowline_deliveries::RedisSettings::default(),
             disk: DiskConfig::default(),
             sequencer: SequencerConfig::default(),
-            line: bowline_line::Config::default(),
+            line: bowline_event_log::Config::default(),
             #[cfg(feature = "approvals")]
             approvals: bowline_approvals::Config::default(),
             #[cfg(feature = "anchor")]
@@ -153,11 +153,11 @@ impl Default for Config {
     }
 }
 
-/// The database that stores the line.
+/// The database that stores the event log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// `postgres://…`; without it the line is kept in `bowline.db` in the data folder.
+    /// `postgres://…`; without it the event log is kept in `bowline.db` in the data folder.
     pub url: Option<Secret>,
     /// Maximum number of PostgreSQL connections.
     pub connections_max: u32,
@@ -253,7 +253,7 @@ pub enum LogOutput {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
-    /// A filter such as `info` or `bowline_line=debug,info`.
+    /// A filter such as `info` or `bowline_event_log=debug,info`.
     pub filter: String,
     /// The log format.
     pub format: LogFormatSetting,

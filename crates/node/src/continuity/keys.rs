@@ -8,8 +8,8 @@ use bowline_runtime::async_trait;
 use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};
 use bowline_store::{
-    AgentKeyChange, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, DescendantKeyPolicy, LineStore,
-    StoreError,
+    AgentKeyChange, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, DescendantKeyPolicy,
+    EventLogStore, StoreError,
 };
 use bowline_subsystem::CarryOverHandler;
 use bowline_types::{AgentId, TenantId, Timestamp};
@@ -68,7 +68,7 @@ pub(super) const TABLES: &[CarryOverTable] = &[
 ];
 
 #[derive(Debug)]
-pub(super) struct KeyCarryOver(pub(super) Arc<dyn LineStore>);
+pub(super) struct KeyCarryOver(pub(super) Arc<dyn EventLogStore>);
 
 /// A revoked or expiring agent key. The fields are in the order of the query's array.
 #[derive(Serialize, Deserialize)]

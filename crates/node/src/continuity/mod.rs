@@ -24,7 +24,7 @@ use bowline_store::continuity::{
     AcknowledgedEventPosition, CarryOverTable, ContinuityEntry, ContinuityEpoch, ContinuityLedger, FENCE,
     inbox, marks,
 };
-use bowline_store::{ChangeKind, Engine, LineStore, StoreError};
+use bowline_store::{ChangeKind, Engine, EventLogStore, StoreError};
 use bowline_subsystem::CarryOverHandler;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -57,7 +57,7 @@ const OWN_FOLDER: &str = "continuity";
 /// A node's ledger and its database.
 #[derive(Debug)]
 pub(crate) struct DatabaseContinuity {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<dyn Clock>,
     ledger: ContinuityLedger,
     baseline: DatabaseBaseline,
@@ -108,7 +108,7 @@ impl DatabaseContinuity {
     /// Returns the next page of the ledger's marks that the store has lost, or `None` at the end.
     async fn lost_marks(
         &self,
-        store: &dyn LineStore,
+        store: &dyn EventLogStore,
         after: &mut String,
     ) -> Result<Option<Vec<AcknowledgedEventPosition>>, StoreError> {
         while let Some(page) = self.ledger.page(marks::KIND, after).await? {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bowline_causation::restores::{RestoreRecord, Survivor, VERSION};
 use bowline_causation::{CausationJournal, names};
-use bowline_line::{EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
+use bowline_event_log::{EventLogHandle, NodeAgentKeyError, NodeEventOutcome};
 use bowline_store::continuity::epochs::{self, ContinuityStatus, EpochCause, EpochStage};
 use bowline_store::continuity::{
     self, AcknowledgedEventPosition, ContinuityEntry, ContinuityEpoch, FENCE, inbox, marks,
 };
-use bowline_store::{HeadsQuery, LineStore, ReadQuery, StoreError, StreamHead};
+use bowline_store::{EventLogStore, HeadsQuery, ReadQuery, StoreError, StreamHead};
 use bowline_subsystem::CarryOverHandler;
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::Draft;
@@ -140,7 +140,7 @@ async fn seal_epoch(
 
 /// Returns whether the replaced store contains both the backup and everything that this node has
 /// acknowledged. A stale copy is not evidence.
-async fn replaced_store_is_latest(store: &dyn LineStore) -> Result<bool, StoreError> {
+async fn replaced_store_is_latest(store: &dyn EventLogStore) -> Result<bool, StoreError> {
     let mut streams = MergedStreamCursor::default();
     while let Some(stream) = streams.peek(store).await? {
         let (head, mark) = streams.take(stream);
@@ -198,7 +198,7 @@ struct MergedStreamCursor {
 }
 
 impl MergedStreamCursor {
-    async fn peek(&mut self, store: &dyn LineStore) -> Result<Option<StreamId>, StoreError> {
+    async fn peek(&mut self, store: &dyn EventLogStore) -> Result<Option<StreamId>, StoreError> {
         if self.heads.is_empty() && !self.has_all_heads {
             let page = store
                 .heads(HeadsQuery { tenant_id: None, after: self.after_head, limit: RECORD_STREAMS_MAX })
@@ -235,7 +235,7 @@ impl MergedStreamCursor {
 /// Determines how much of a stream survived the loss. Events later than a lost mark were sequenced after the
 /// loss.
 async fn surviving_stream_state(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     head: Option<StreamHead>,
     mark: Option<AcknowledgedEventPosition>,
     at: Timestamp,
@@ -254,7 +254,7 @@ async fn surviving_stream_state(
 /// Finds a stream's last event at or before `time` by binary search. Timestamps never decrease within a
 /// stream.
 async fn last_event_at_or_before(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     head: Option<StreamHead>,
     time: Timestamp,
 ) -> Result<Survivor, StoreError> {

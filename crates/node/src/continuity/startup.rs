@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_causation::restores;
-use bowline_line::EventLogHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::{Clock, ShutdownSignal};
 use bowline_store::continuity::epochs::{self, ContinuityStatus, EpochCause, EpochStage};
 use bowline_store::continuity::{
     self, AcknowledgedEventPosition, ContinuityEntry, ContinuityEpoch, ContinuityGate, ContinuityLedger,
     DatabaseServerState, FENCE, inbox, late_losses, marks,
 };
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_subsystem::CarryOverHandler;
 use uuid::Uuid;
 
@@ -46,7 +46,7 @@ impl DatabaseContinuity {
     /// checked before the first step.
     pub(crate) async fn open(
         data: &Path,
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         clock: Arc<dyn Clock>,
     ) -> Result<(Self, Option<StoreTakeoverReasons>), Error> {
         let (ledger, memory) = open_ledger(&data.join(super::FOLDER)).await?;

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_line::EventLogHandle;
+use bowline_event_log::EventLogHandle;
 use bowline_runtime::ShutdownSignal;
 use bowline_store::continuity::epochs::{self, ContinuityStatus, EpochCause, EpochStage};
 use bowline_store::continuity::{
     self, AcknowledgedEventPosition, ContinuityGate, ContinuityLedger, DatabaseServerState, FENCE, inbox,
     marks,
 };
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_subsystem::CarryOverHandler;
 use tokio::time::{sleep, timeout};
 
@@ -41,7 +41,7 @@ pub(crate) struct ContinuityMonitor {
 
 /// Copies restriction tables to the ledger when their change counter changes.
 struct CarryOverTableCopier {
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     ledger: ContinuityLedger,
     copied: BTreeMap<&'static str, u64>,
 }

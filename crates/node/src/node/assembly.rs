@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_causation::{AutomationRegistry, RegistryGuard};
+use bowline_event_log::{AutoCommit, PayloadValidator};
 use bowline_gateway::{ApiSurface, DrainFlag};
-use bowline_line::{AutoCommit, PayloadValidator};
 use bowline_runtime::{Clock, MetricsHandle, ShutdownSignal, TaskSupervisor, async_trait};
 use bowline_schemas::SchemaRegistry;
 use bowline_store::sealed_columns::SealedColumn;
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use bowline_subsystem::{
     BuiltSubsystem, KeyFiles, ProcessRole, SelfDiagnostics, Subsystem, SubsystemDependencies, SubsystemError,
     SubsystemTasks,
@@ -34,7 +34,7 @@ const TASKS_GRACE: Duration = Duration::from_secs(4);
 /// The resources that the hosting process provides to an [`NodeCore`].
 pub struct NodeCoreResources<'h> {
     /// The open store, including the subsystems' tables.
-    pub store: Arc<dyn LineStore>,
+    pub store: Arc<dyn EventLogStore>,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
     /// The sequencer's id and key.
@@ -59,10 +59,10 @@ impl std::fmt::Debug for NodeCoreResources<'_> {
 #[derive(Debug)]
 pub struct NodeCore {
     roles: ProcessRoles,
-    store: Arc<dyn LineStore>,
-    handle: bowline_line::EventLogHandle,
+    store: Arc<dyn EventLogStore>,
+    handle: bowline_event_log::EventLogHandle,
     /// `None` once the service has been started.
-    line: Option<bowline_line::EventLogService>,
+    line: Option<bowline_event_log::EventLogService>,
     /// The subsystems, each with the role that runs its tasks.
     subsystems: Vec<(ProcessRole, BuiltSubsystem)>,
     store_metrics: StoreMetricsReader,
@@ -85,18 +85,16 @@ impl NodeCore {
         let NodeCoreResources { store, clock, sequencer, keys, metrics, instance, diagnostics: examiner } =
             host;
         let roles = config.roles;
-        let signer =
-            register_signer(sequencer, store.as_ref(), clock.as_ref())
-                .await?;
+        let signer = register_signer(sequencer, store.as_ref(), clock.as_ref()).await?;
         let schemas = SchemaRegistry::new(config.schemas.clone(), Arc::clone(&store), Arc::clone(&clock));
-        let mut line_config = config.line.clone();
+        let mut event_log_config = config.line.clone();
         if !roles.has(ProcessRole::GATEWAY) {
             // Gateways create the commitments. Any other process would only race with them.
-            line_config.commitments.auto = AutoCommit::Off;
+            event_log_config.commitments.auto = AutoCommit::Off;
         }
-        let (line, handle) = bowline_line::EventLogService::build(
-            &line_config,
-            bowline_line::EventLogDependencies {
+        let (line, handle) = bowline_event_log::EventLogService::build(
+            &event_log_config,
+            bowline_event_log::EventLogDependencies {
                 store: Arc::clone(&store),
                 signer,
                 clock,
@@ -120,7 +118,7 @@ impl NodeCore {
                 self_diagnostics: examiner,
                 ..gateway_contributions(&mut built)
             },
-            limits: line_config.limits,
+            limits: event_log_config.limits,
             metrics,
             drain: drain.clone(),
             roles: roles.names(),
@@ -151,7 +149,7 @@ impl NodeCore {
         self.roles
     }
 
-    pub(super) fn line(&self) -> &bowline_line::EventLogHandle {
+    pub(super) fn line(&self) -> &bowline_event_log::EventLogHandle {
         &self.handle
     }
 
@@ -218,12 +216,12 @@ impl NodeCore {
         let closing = ShutdownSignal::new();
         let serving = serve(closing.clone());
         tokio::pin!(serving);
-        let line_failed = tasks.shutdown().clone();
+        let event_log_failed = tasks.shutdown().clone();
         let follower_failed = followers.shutdown().clone();
         let ended = tokio::select! {
             ended = &mut serving => Some(ended),
             () = stop => None,
-            () = line_failed.begun() => None,
+            () = event_log_failed.begun() => None,
             () = follower_failed.begun() => None,
         };
         tracing::info!(component = "node", "Draining");
@@ -249,7 +247,7 @@ impl NodeCore {
 
 /// The dependencies that all subsystems share.
 struct SharedDependencies<'n> {
-    line: &'n bowline_line::EventLogHandle,
+    line: &'n bowline_event_log::EventLogHandle,
     keys: &'n dyn KeyFiles,
     metrics: &'n MetricsHandle,
     instance: String,
@@ -319,7 +317,7 @@ impl PayloadValidator for ClientEventCheck {
         let results = self.schemas.validate_events(events).await?;
         let results = results.into_iter().map(|one| {
             let event = one?;
-            let rejection = match bowline_line::authorship::check_unreserved(&event.envelope) {
+            let rejection = match bowline_event_log::authorship::check_unreserved(&event.envelope) {
                 Err(rejection) => rejection,
                 Ok(()) if self.reserved.contains(&event.envelope.stream.store_id) => {
                     let problem = "only the node itself can write events to this store".to_owned();
@@ -336,7 +334,7 @@ impl PayloadValidator for ClientEventCheck {
 /// Registers the sequencer's key in the store, so that its receipts can be verified.
 async fn register_signer(
     sequencer: (Uuid, SecretKey),
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     clock: &dyn Clock,
 ) -> Result<Arc<SequencerSigner>, Error> {
     let (sequencer_id, key) = sequencer;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, PlantedDefect, ShutdownSignal, SystemClock};
-use bowline_store::{AppliedMigration, LineStore};
+use bowline_store::{AppliedMigration, EventLogStore};
 use uuid::Uuid;
 
 use super::examiner::NodeSelfDiagnostics;
@@ -64,7 +64,8 @@ impl Node {
         config.store.application_name = Some(config.application_name());
         let notify = |notice: &str| tracing::warn!(component = "node", "{notice}");
         let (store, applied) =
-            Box::pin(open_and_upgrade_store(&config, Some(&data), config.store.migrate_on_startup, &notify)).await?;
+            Box::pin(open_and_upgrade_store(&config, Some(&data), config.store.migrate_on_startup, &notify))
+                .await?;
         if let Some(files) =
             crate::open_archive(&config.archive).map_err(|problem| ConfigError::Problems(vec![problem]))?
         {
@@ -163,7 +164,7 @@ impl Node {
 /// changes nothing.
 async fn start_continuity(
     identity: &NodeIdentityCheck<'_>,
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     clock: &Arc<dyn Clock>,
 ) -> Result<ContinuityStartup, Error> {
     let data = identity.data.path();

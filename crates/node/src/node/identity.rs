@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use bowline_store::key_rotations::NodeKeyKind;
-use bowline_store::{LineStore, StoreError, shared_records};
+use bowline_store::{EventLogStore, StoreError, shared_records};
 use bowline_types::{Secret, Timestamp};
 use sha2::{Digest as _, Sha256};
 
@@ -32,7 +32,7 @@ const SOURCE_FILES: [&str; 2] = ["casper.key", "indexer.key"];
 pub(super) struct NodeIdentityCheck<'a> {
     pub(super) data: &'a DataFolder,
     pub(super) config: &'a Config,
-    pub(super) store: &'a dyn LineStore,
+    pub(super) store: &'a dyn EventLogStore,
     /// Whether the node is a cluster member. A cluster distributes and checks `agents.key` itself.
     pub(super) is_member: bool,
 }

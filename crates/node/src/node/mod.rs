@@ -77,7 +77,7 @@ impl Node {
     }
 
     /// Returns the event log's handle, for callers in the same process.
-    pub fn line(&self) -> &bowline_line::EventLogHandle {
+    pub fn line(&self) -> &bowline_event_log::EventLogHandle {
         self.assembly.line()
     }
 

@@ -41,7 +41,7 @@ const KINDS: [NodeKeyKind; 2] = [NodeKeyKind::Sequencer, NodeKeyKind::Secrets];
 pub(super) struct NodeKeyRotator {
     /// Locked from reading a lineage until it is applied, so that an older one never replaces a newer one.
     keyring: Mutex<NodeKeyring>,
-    line: bowline_line::EventLogHandle,
+    line: bowline_event_log::EventLogHandle,
     engine: Engine,
     columns: Vec<SealedColumn>,
     mismatches: Vec<String>,
@@ -51,7 +51,7 @@ impl NodeKeyRotator {
     /// Provides the subsystems with the current keys before any of them runs.
     pub(super) async fn start(
         keyring: NodeKeyring,
-        line: bowline_line::EventLogHandle,
+        line: bowline_event_log::EventLogHandle,
         columns: Vec<SealedColumn>,
         config: &Config,
     ) -> Result<Arc<Self>, Error> {

@@ -9,7 +9,7 @@ use bowline_anchor::tables::{
     AnchorReportOutcome, AnchorSend, AnchorSendChange, AnchorSendOrigin, AnchorSendState, AnchorTarget,
     MinedTransactionInfo, ReportedAnchor,
 };
-use bowline_line::{CommitmentService, CorrectionRequest};
+use bowline_event_log::{CommitmentService, CorrectionRequest};
 use bowline_node::{AuditFindingKind, AuditReport, AuditScope, audit};
 use bowline_runtime::SystemClock;
 use bowline_types::{EvmAddress, EvmHash, StreamId};

@@ -11,7 +11,7 @@ use bowline_node::{
     RestoreOptions, RestoreReport, RestoreStep, audit, create_backup, list_backups, newest_backup,
     prune_backups, restore_backup, verify_backup,
 };
-use bowline_store::{AgentKeyChange, AgentKeyIdentifier, LineStore, ReadQuery, SnapshotConnection};
+use bowline_store::{AgentKeyChange, AgentKeyIdentifier, EventLogStore, ReadQuery, SnapshotConnection};
 use bowline_types::{AgentId, Secret, StreamId};
 use sqlx::{Connection as _, PgConnection};
 
@@ -346,7 +346,7 @@ pub(crate) async fn restore_rejects_a_store_in_use(engine: TestEngine) {
                 assert!(matches!(refused, Err(BackupError::InUse(_))), "{role}: {refused:?}");
                 session.close().await.unwrap();
             }
-            let store: Arc<dyn LineStore> = source.open().await;
+            let store: Arc<dyn EventLogStore> = source.open().await;
             let refused = restore(&destination, &options, None).await;
             store.close().await;
             refused

@@ -95,7 +95,7 @@ fn subsystem_check_and_key_file_names_are_unique() {
     };
     all_different(default_subsystems().iter().map(|part| part.name()).collect());
     all_different(default_subsystems().iter().flat_map(|part| part.key_files()).copied().collect());
-    let mut checks: Vec<_> = bowline_line::checks::CHECKS.iter().map(|check| check.name).collect();
+    let mut checks: Vec<_> = bowline_event_log::checks::CHECKS.iter().map(|check| check.name).collect();
     checks.extend(default_subsystems().iter().flat_map(|part| part.checks()).map(|check| check.name));
     all_different(checks);
 }

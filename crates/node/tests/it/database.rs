@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub(crate) use bowline_conformance::{TestDatabase, TestEngine};
 use bowline_store::{
-    AgentKeyRecord, AgentKeyStatus, CommitmentInsertOutcome, CommitmentOrigin, CursorRecord, LineStore,
+    AgentKeyRecord, AgentKeyStatus, CommitmentInsertOutcome, CommitmentOrigin, CursorRecord, EventLogStore,
     TILE_HEIGHT, VerifiedBatch,
 };
 use bowline_types::{AgentId, BatchId, CommandId, EventId, StoreId, StreamId, TenantId, Timestamp};
@@ -61,7 +61,7 @@ pub(crate) struct FixtureEventWriter {
 }
 
 impl FixtureEventWriter {
-    pub(crate) async fn new(store: &dyn LineStore, tenants: &[TenantId]) -> Self {
+    pub(crate) async fn new(store: &dyn EventLogStore, tenants: &[TenantId]) -> Self {
         let agent = SecretKey::from_seed([7; 32]);
         let agent_id = AgentId::from_bytes([2; 16]);
         for tenant_id in tenants {
@@ -109,7 +109,7 @@ impl FixtureEventWriter {
 
     pub(crate) async fn append_generated(
         &self,
-        store: &dyn LineStore,
+        store: &dyn EventLogStore,
         stream: StreamId,
         count: u64,
         entities: u64,
@@ -122,18 +122,18 @@ impl FixtureEventWriter {
     }
 
     /// Writes events of these types with these payloads.
-    pub(crate) async fn write(&self, store: &dyn LineStore, stream: StreamId, events: &[(&str, &str)]) {
+    pub(crate) async fn write(&self, store: &dyn EventLogStore, stream: StreamId, events: &[(&str, &str)]) {
         let event = |(event_type, payload): &(&str, &str)| self.event(stream, 0, event_type, payload);
         self.append(store, events.iter().map(event).collect(), at(0)).await;
     }
 
-    async fn append(&self, store: &dyn LineStore, events: Vec<VerifiedEvent>, now: Timestamp) {
+    async fn append(&self, store: &dyn EventLogStore, events: Vec<VerifiedEvent>, now: Timestamp) {
         let batch = VerifiedBatch { events, keys_epoch: u64::MAX >> 1 };
         store.append(batch, Arc::clone(&self.signer), now).await.unwrap();
     }
 }
 
-pub(crate) async fn commit(store: &dyn LineStore, stream: StreamId, start: u64, end: u64) {
+pub(crate) async fn commit(store: &dyn EventLogStore, stream: StreamId, start: u64, end: u64) {
     let tree = Tree::new(store.leaves(stream, start, end).await.unwrap());
     let last = store.last_commitment(stream).await.unwrap();
     let prev = last.map_or(Hash::ZERO, |last| last.commitment.new_state_root);

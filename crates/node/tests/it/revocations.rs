@@ -4,8 +4,8 @@
 use bowline_node::RestoreOptions;
 use bowline_store::{
     AgentKeyChange, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord,
-    CarriedRevocationCounts, ChangeKind, DescendantKeyPolicy, KeyRegistrationOutcome, LineStore, Permission,
-    RevocationCarryOver,
+    CarriedRevocationCounts, ChangeKind, DescendantKeyPolicy, EventLogStore, KeyRegistrationOutcome,
+    Permission, RevocationCarryOver,
 };
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
@@ -49,28 +49,28 @@ fn api_key(n: u8) -> ApiKeyRecord {
     }
 }
 
-async fn register(store: &dyn LineStore, key: AgentKeyRecord) {
+async fn register(store: &dyn EventLogStore, key: AgentKeyRecord) {
     assert_eq!(store.register_agent_key(key).await.unwrap(), KeyRegistrationOutcome::Created);
 }
 
-async fn change(store: &dyn LineStore, key_id: u32, change: AgentKeyChange) {
+async fn change(store: &dyn EventLogStore, key_id: u32, change: AgentKeyChange) {
     let name = AgentKeyIdentifier { tenant_id: TENANT, agent_id: AGENT, key_id };
     store.change_agent_key(name, change, at(60)).await.unwrap();
 }
 
-async fn revoke(store: &dyn LineStore, key_id: u32) {
+async fn revoke(store: &dyn EventLogStore, key_id: u32) {
     change(store, key_id, AgentKeyChange::Revoke { reason: Some("stolen".to_owned()) }).await;
 }
 
-async fn agent_key_of(store: &dyn LineStore, key_id: u32) -> AgentKeyRecord {
+async fn agent_key_of(store: &dyn EventLogStore, key_id: u32) -> AgentKeyRecord {
     store.agent_key(TENANT, AGENT, key_id).await.unwrap().unwrap()
 }
 
-async fn api_key_of(store: &dyn LineStore, n: u8) -> Option<ApiKeyRecord> {
+async fn api_key_of(store: &dyn EventLogStore, n: u8) -> Option<ApiKeyRecord> {
     store.api_key(Hash::new([n; 32])).await.unwrap()
 }
 
-fn key_epochs(store: &dyn LineStore) -> [u64; 2] {
+fn key_epochs(store: &dyn EventLogStore) -> [u64; 2] {
     [ChangeKind::AGENT_KEYS, ChangeKind::API_KEYS].map(|kind| store.changes().epoch(kind))
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bowline_node::{AuditFindingKind, AuditReport, AuditScope, audit};
 use bowline_store::{
-    AgentKeyRecord, AgentKeyStatus, LineStore, PayloadRange, SourceCheckpointAdvance, SourceWatermarkUpdate,
-    VerifiedBatch,
+    AgentKeyRecord, AgentKeyStatus, EventLogStore, PayloadRange, SourceCheckpointAdvance,
+    SourceWatermarkUpdate, VerifiedBatch,
 };
 use bowline_types::{EventId, StreamId, chain_agent, chain_source, chain_stream};
 use bowline_ves::{Draft, Hash, SecretKey, SequencerSigner, VerifiedEvent, sign_envelope, verify};
@@ -29,11 +29,11 @@ fn hash(height: u64, fork: u8) -> Hash {
 struct ChainEventWriter {
     key: SecretKey,
     signer: Arc<SequencerSigner>,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
 }
 
 impl ChainEventWriter {
-    async fn new(store: Arc<dyn LineStore>) -> Self {
+    async fn new(store: Arc<dyn EventLogStore>) -> Self {
         let key = SecretKey::from_seed([5; 32]);
         let sequencer = SecretKey::from_seed([9; 32]);
         let record = AgentKeyRecord {

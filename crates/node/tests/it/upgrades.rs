@@ -14,8 +14,8 @@ use bowline_deliveries::tables::{BreakerKey, BreakerReport, BreakerSettings, Bre
 use bowline_deliveries::{JobOwner, OwnerKind};
 use bowline_node::{AuditScope, audit};
 use bowline_store::{
-    DeadLetterFilter, DeadLetterOrder, LineStore, ReadQuery, SourceCheckpointAdvance, SourceWatermarkUpdate,
-    VerifiedBatch,
+    DeadLetterFilter, DeadLetterOrder, EventLogStore, ReadQuery, SourceCheckpointAdvance,
+    SourceWatermarkUpdate, VerifiedBatch,
 };
 use bowline_triggers::{TRIGGER, trigger_owner};
 use bowline_types::{AgentId, EventId, StreamId, Timestamp, chain_source, chain_stream};
@@ -107,7 +107,7 @@ async fn assert_store_upgrades(
 async fn assert_jobs_owned_by_triggers(
     name: &str,
     database: &TestDatabase,
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     trigger: uuid::Uuid,
 ) {
     let queue = bowline_deliveries::tables::open(&store.engine());
@@ -250,7 +250,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Appends one new event.
-async fn append_one_event(store: &Arc<dyn LineStore>, stream: StreamId) {
+async fn append_one_event(store: &Arc<dyn EventLogStore>, stream: StreamId) {
     let (event, signer) = event(stream);
     let batch = VerifiedBatch { events: vec![event], keys_epoch: u64::MAX };
     store.append(batch, signer, Timestamp::from_micros(0)).await.unwrap();

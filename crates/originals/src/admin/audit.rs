@@ -6,7 +6,7 @@
 //! 1.
 
 use bowline_commands::operate::direct::DirectlyOpenedStore;
-use bowline_line::ErasureRecords;
+use bowline_event_log::ErasureRecords;
 use bowline_store::{CommitmentFilter, DiagnosisScope, ReadQuery, StreamHead};
 use bowline_terminal::context::until_interrupted;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};

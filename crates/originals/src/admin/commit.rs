@@ -12,7 +12,7 @@ use bowline_anchor::{
     AnchorDependencies, AnchorError, AnchorHandle, AnchorOutcome, AnchorProgress, AnchorService, LEASE,
 };
 use bowline_commands::operate::direct::DirectlyOpenedStore;
-use bowline_line::{CommitError, CommitRange, CommitmentService};
+use bowline_event_log::{CommitError, CommitRange, CommitmentService};
 use bowline_runtime::{Clock, ShutdownSignal, SystemClock};
 use bowline_store::CommitmentOrigin;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};

@@ -9,7 +9,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bowline_commands::operate::direct::DirectlyOpenedStore;
-use bowline_line::ErasureRecords;
+use bowline_event_log::ErasureRecords;
 use bowline_store::ReadQuery;
 use bowline_terminal::context::until_interrupted;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bowline_conformance::{TestDatabase, TestEngine, wait_until_true, within_deadline};
 use bowline_projection::{LeaderElection, LeaderTask};
 use bowline_runtime::{ShutdownSignal, SystemClock, async_trait};
-use bowline_store::{Lease, LineStore, StoreError};
+use bowline_store::{EventLogStore, Lease, StoreError};
 use uuid::Uuid;
 
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl LeaderTask for CountingLeaderTask {
 }
 
 fn start(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     is_short: bool,
 ) -> (Arc<LeaderCallbackCounts>, ShutdownSignal, tokio::task::JoinHandle<()>) {
     let counts = Arc::<LeaderCallbackCounts>::default();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bowline_conformance::events::{append_new_events, at, new_stream};
 use bowline_conformance::{TestDatabase, TestEngine, wait_until_true};
 use bowline_projection::{Projection, ProjectionKind, Projector, RebuildError};
-use bowline_store::{CursorAdvance, DeadLetterFilter, DeadLetterOrder, LineStore, StoreError};
+use bowline_store::{CursorAdvance, DeadLetterFilter, DeadLetterOrder, EventLogStore, StoreError};
 use bowline_types::StreamId;
 use uuid::Uuid;
 
@@ -50,7 +50,7 @@ pub(crate) async fn effects_and_cursor_commit_atomically(database: Arc<TestDatab
 }
 
 /// Waits until the table's count equals the cursor, then returns the cursor.
-async fn wait_until_consistent(store: &Arc<dyn LineStore>, stream: StreamId) -> u64 {
+async fn wait_until_consistent(store: &Arc<dyn EventLogStore>, stream: StreamId) -> u64 {
     wait_until_true(async || stored_count(store, stream).await == cursor(store, stream).await.unwrap()).await;
     cursor(store, stream).await.unwrap()
 }

@@ -13,7 +13,7 @@ use bowline_projection::{
 use bowline_runtime::{ShutdownSignal, SystemClock, async_trait};
 use bowline_store::tables::postgres::to_store_error;
 use bowline_store::{
-    DatabaseSchema, DeadLetterLimits, Engine, LineStore, Migration, StoreError, StoredEvent,
+    DatabaseSchema, DeadLetterLimits, Engine, EventLogStore, Migration, StoreError, StoredEvent,
     SubsystemMigrations, TxConnection,
 };
 use bowline_types::StreamId;
@@ -65,7 +65,7 @@ impl Projection for TallyProjection {
         self.supports_prefetch
     }
 
-    async fn reset(&mut self, _: &dyn LineStore) -> Result<(), ProjectionError> {
+    async fn reset(&mut self, _: &dyn EventLogStore) -> Result<(), ProjectionError> {
         self.resets.lock().unwrap().push(self.projected_streams.lock().unwrap().len());
         Ok(())
     }
@@ -122,7 +122,7 @@ fn clear() -> ProjectionEffects {
 }
 
 /// How many events of a stream the table counts.
-pub(crate) async fn stored_count(store: &Arc<dyn LineStore>, stream: StreamId) -> u64 {
+pub(crate) async fn stored_count(store: &Arc<dyn EventLogStore>, stream: StreamId) -> u64 {
     let name = stream.to_string();
     let found = match store.engine() {
         Engine::Sqlite(file) => {
@@ -147,7 +147,7 @@ pub(crate) struct RunningProjector {
 }
 
 impl RunningProjector {
-    pub(crate) fn start(store: &Arc<dyn LineStore>, tally: &TallyProjection) -> Self {
+    pub(crate) fn start(store: &Arc<dyn EventLogStore>, tally: &TallyProjection) -> Self {
         Self::spawn(projector(store, tally))
     }
 
@@ -168,7 +168,10 @@ impl RunningProjector {
     }
 }
 
-pub(crate) fn projector(store: &Arc<dyn LineStore>, tally: &TallyProjection) -> Projector<TallyProjection> {
+pub(crate) fn projector(
+    store: &Arc<dyn EventLogStore>,
+    tally: &TallyProjection,
+) -> Projector<TallyProjection> {
     let settings =
         ProjectorSettings { poll: Duration::from_millis(10), lease_ttl: Duration::from_millis(300) };
     Projector::new(tally.clone(), Arc::clone(store), Arc::new(SystemClock), settings)
@@ -190,10 +193,10 @@ pub(crate) fn poison_policy() -> PoisonEventPolicy {
     )
 }
 
-pub(crate) async fn open_store(database: &TestDatabase) -> Arc<dyn LineStore> {
+pub(crate) async fn open_store(database: &TestDatabase) -> Arc<dyn EventLogStore> {
     database.open().await
 }
 
-pub(crate) async fn cursor(store: &Arc<dyn LineStore>, stream: StreamId) -> Result<u64, StoreError> {
+pub(crate) async fn cursor(store: &Arc<dyn EventLogStore>, stream: StreamId) -> Result<u64, StoreError> {
     store.cursor(NAME, stream).await
 }

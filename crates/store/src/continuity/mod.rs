@@ -25,7 +25,7 @@ pub use self::server::{
     DatabaseServerState, EpochLock, ReplicationStatus, ServerIdentity, Timeline, await_standby, lock_epochs,
     replication_status, server_state, timeline,
 };
-use crate::{ChangeKind, Engine, LineStore};
+use crate::{ChangeKind, Engine, EventLogStore};
 
 /// The schema version that introduced the continuity tables.
 pub const CONTINUITY_SINCE: i64 = 90;
@@ -44,7 +44,7 @@ impl Engine {
     }
 
     /// A view of the store that also works while the gate is closed. It MUST NOT be used to append or to serve tenants' data.
-    pub fn bypassing_gate(&self) -> Arc<dyn LineStore> {
+    pub fn bypassing_gate(&self) -> Arc<dyn EventLogStore> {
         match self {
             Self::Sqlite(store) => Arc::new(store.bypassing_gate()),
             Self::Postgres(store) => Arc::new(store.bypassing_gate()),

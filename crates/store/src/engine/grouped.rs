@@ -47,10 +47,10 @@ impl std::fmt::Debug for GroupCommit {
 pub(super) async fn commit(store: &SqliteStore, work: GroupedTxWork) -> Result<TypeErasedOutput, StoreError> {
     let (reply, mut result_receiver) = oneshot::channel();
     store.groups.lock_waiting().push_back((work, reply));
-    let _turn = tokio::select! {
+    let _guard = tokio::select! {
         biased;
         Ok(done) = &mut result_receiver => return done,
-        turn = store.groups.leader_lock.lock() => turn,
+        guard = store.groups.leader_lock.lock() => guard,
     };
     loop {
         let groups = Arc::clone(&store.groups);
@@ -214,7 +214,7 @@ mod tests {
             assert_eq!(state(&store).await, (vec![], 0));
         }
         assert_eq!(insert(&store, 1, "").await, Some(1));
-        crate::LineStore::close(&store).await;
+        crate::EventLogStore::close(&store).await;
         assert_eq!(join_all([insert(&store, 2, ""), insert(&store, 3, "")]).await, [None, None]);
     }
 

@@ -32,10 +32,7 @@ pub(crate) async fn listen(
     changes: ChangeEpochs,
     guard: DatabaseAvailabilityGuard,
 ) {
-    tokio::join!(
-        listen_with_reconnect(&pool, &tail, &changes, &guard),
-        poll_epochs(&pool, &changes, &guard)
-    );
+    tokio::join!(listen_with_reconnect(&pool, &tail, &changes, &guard), poll_epochs(&pool, &changes, &guard));
 }
 
 /// Polls the epochs. This is also the liveness check of an idle node, whose listener cannot distinguish an

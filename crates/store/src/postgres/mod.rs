@@ -50,7 +50,7 @@ use crate::events::postgres::append::AppendContention;
 use crate::events::prepared::UnwrittenBatches;
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error, declare};
 use crate::migrations::{AppliedMigration, DatabaseSchema};
-use crate::{ChangeEpochs, Engine, LineStore, StoreError, StreamHeadNotifier};
+use crate::{ChangeEpochs, Engine, EventLogStore, StoreError, StreamHeadNotifier};
 
 /// The key of the advisory lock for migrations. It is arbitrary, but no other user of the database may use
 /// it.
@@ -409,7 +409,7 @@ impl PostgresStore {
 }
 
 #[async_trait]
-impl LineStore for PostgresStore {
+impl EventLogStore for PostgresStore {
     fn engine(&self) -> Engine {
         Engine::Postgres(self.clone())
     }

@@ -19,7 +19,6 @@ use crate::migrations::{AppliedMigration, DatabaseSchema, MigrationHistory};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-
 /// The IDs under which this process has requested leases.
 pub(crate) type LeaseHolders = Arc<Mutex<BTreeSet<Uuid>>>;
 
@@ -153,4 +152,3 @@ pub(crate) async fn history(connection: &mut PgConnection) -> sqlx::Result<Migra
         sqlx::query_as("SELECT version, name FROM schema_migrations").fetch_all(connection).await?;
     Ok(versions.into_iter().collect())
 }
-

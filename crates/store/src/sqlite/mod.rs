@@ -31,7 +31,7 @@ use crate::engine::GroupCommit;
 use crate::events::prepared::UnwrittenBatches;
 use crate::events::sqlite::id_filter::EventIdFilter;
 use crate::migrations::{AppliedMigration, DatabaseSchema, MigrationHistory};
-use crate::{ChangeEpochs, Engine, LineStore, StoreError, StreamHeadNotifier, WriteGate, metrics};
+use crate::{ChangeEpochs, Engine, EventLogStore, StoreError, StreamHeadNotifier, WriteGate, metrics};
 
 /// How long a write waits for another process's lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -282,7 +282,7 @@ pub(crate) fn file_schema_version(connection: &Connection) -> rusqlite::Result<i
 }
 
 #[async_trait]
-impl LineStore for SqliteStore {
+impl EventLogStore for SqliteStore {
     fn engine(&self) -> Engine {
         Engine::Sqlite(self.clone())
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{append, append_new_events, draft, new_stream, signed};
-use bowline_store::{CursorAdvance, CursorRecord, LineStore, StreamBacklog};
+use bowline_store::{CursorAdvance, CursorRecord, EventLogStore, StreamBacklog};
 use bowline_types::{StoreId, StreamId};
 use bowline_ves::Draft;
 
@@ -54,7 +54,7 @@ pub(crate) async fn stream_head_query_returns_a_limited_number_of_streams_per_te
 }
 
 /// Tries to advance the `notes` follower's cursor of each stream from 2 to 3.
-pub(crate) async fn try_advance_cursors(store: &Arc<dyn LineStore>, streams: &[StreamId]) -> Vec<bool> {
+pub(crate) async fn try_advance_cursors(store: &Arc<dyn EventLogStore>, streams: &[StreamId]) -> Vec<bool> {
     let steps: Vec<_> = streams
         .iter()
         .map(|stream| CursorAdvance { follower: "notes", stream: *stream, from: 2, to: 3 })

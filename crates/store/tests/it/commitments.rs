@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bowline_store::{
     CommitmentChainPosition, CommitmentFilter, CommitmentInsertOutcome, CommitmentOrigin, CommitmentRecord,
-    LineStore, StoreError, TILE_HEIGHT,
+    EventLogStore, StoreError, TILE_HEIGHT,
 };
 use bowline_types::{BatchId, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
@@ -16,7 +16,7 @@ use bowline_conformance::events::{append, append_new_events, at, new_events, new
 
 /// Builds the commitment over the stored leaves `start..=end`, and its tree.
 pub(crate) async fn build_commitment(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: StreamId,
     start: u64,
     end: u64,
@@ -26,7 +26,10 @@ pub(crate) async fn build_commitment(
     (Commitment::seal(BatchId::random(), stream, &tree, start, end, prev, at(end as i64)).unwrap(), tree)
 }
 
-pub(crate) async fn insert(store: &Arc<dyn LineStore>, commitment: &Commitment) -> CommitmentInsertOutcome {
+pub(crate) async fn insert(
+    store: &Arc<dyn EventLogStore>,
+    commitment: &Commitment,
+) -> CommitmentInsertOutcome {
     let levels = commitment.merkle_root.as_bytes().to_vec();
     store.insert_commitment(commitment.clone(), levels, CommitmentOrigin::Client).await.unwrap()
 }

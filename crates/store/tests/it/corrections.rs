@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bowline_store::{
     CommitmentChainPosition, CommitmentChainQuery, CommitmentFilter, CommitmentInsertOutcome,
-    CommitmentOrigin, CommitmentRecord, DeadLetterFilter, DeadLetterOrder, LineStore, NewCorrection,
+    CommitmentOrigin, CommitmentRecord, DeadLetterFilter, DeadLetterOrder, EventLogStore, NewCorrection,
     StoreError,
 };
 use bowline_types::{BatchId, StoreId, StreamId, TenantId};
@@ -17,7 +17,7 @@ use crate::support::{TestDatabase, TestEngine};
 use bowline_conformance::events::{append_new_events, at, new_stream};
 
 async fn build_commitment(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: StreamId,
     start: u64,
     end: u64,
@@ -27,7 +27,7 @@ async fn build_commitment(
     Commitment::seal(BatchId::random(), stream, &tree, start, end, prev, at(end as i64)).unwrap()
 }
 
-async fn insert(store: &Arc<dyn LineStore>, commitment: &Commitment) -> CommitmentInsertOutcome {
+async fn insert(store: &Arc<dyn EventLogStore>, commitment: &Commitment) -> CommitmentInsertOutcome {
     store.insert_commitment(commitment.clone(), vec![1], CommitmentOrigin::Automatic).await.unwrap()
 }
 
@@ -41,7 +41,7 @@ fn correction(commitment: Commitment, of: BatchId) -> NewCorrection {
 }
 
 async fn chain(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: StreamId,
     corrections_only: bool,
 ) -> Vec<CommitmentRecord> {

@@ -13,7 +13,7 @@ use bowline_conformance::events::{
 use bowline_conformance::{FILLED_ROWS, TestDatabase, TestEngine};
 use bowline_store::{
     ApiKeyRecord, BrowserSessionRecord, CommitmentChainQuery, CommitmentFilter, CursorRecord,
-    DeadLetterFilter, DeadLetterOrder, DiagnosisScope, EntityFilter, HeadsQuery, LetterStatus, LineStore,
+    DeadLetterFilter, DeadLetterOrder, DiagnosisScope, EntityFilter, EventLogStore, HeadsQuery, LetterStatus,
     ReadQuery, SessionLimits, SourceCheckpointAdvance, SourceWatermarkUpdate, TenantSchemaQuota, source_time,
 };
 use bowline_types::{AgentId, CommandId, EventId, StreamId, chain_source};
@@ -92,12 +92,12 @@ pub(crate) async fn event_page_cost_is_independent_of_stream_length(database: Ar
             ReadQuery { entity: entity(Some("e-1")), event_type, from: 1, ..all },
         ),
     ] {
-        let read = move |store: Arc<dyn LineStore>| async move {
+        let read = move |store: Arc<dyn EventLogStore>| async move {
             assert_eq!(store.read(query).await.unwrap().events.len(), 50, "{call}");
         };
         database.assert_bounded_reads(call, read).await;
     }
-    let by_ids = move |store: Arc<dyn LineStore>| async move {
+    let by_ids = move |store: Arc<dyn EventLogStore>| async move {
         let ids = EventId::from_bytes([0x80; 16])..EventId::from_bytes([0x90; 16]);
         assert_eq!(store.events_between(stream, ids, 50).await.unwrap().len(), 50);
     };
@@ -112,7 +112,7 @@ pub(crate) async fn event_page_cost_is_independent_of_stream_length(database: Ar
 
 pub(crate) async fn stream_operation_cost_is_independent_of_table_size(database: Arc<TestDatabase>) {
     let stream = populate_large_stream(&database).await;
-    let run_operations = move |store: Arc<dyn LineStore>| async move {
+    let run_operations = move |store: Arc<dyn EventLogStore>| async move {
         let head = store.head(stream).await.unwrap().unwrap();
         assert_eq!((head.head, head.committed), (NEAR_END + 101, NEAR_END + 101));
         let heads = HeadsQuery { tenant_id: Some(stream.tenant_id), after: None, limit: 50 };
@@ -125,13 +125,13 @@ pub(crate) async fn stream_operation_cost_is_independent_of_table_size(database:
         assert_eq!(store.lagging_streams("notes", after, 50).await.unwrap().len(), 50);
     };
     database.assert_bounded_reads("heads, leaves and lags", run_operations).await;
-    let together = move |store: Arc<dyn LineStore>| async move {
+    let together = move |store: Arc<dyn EventLogStore>| async move {
         let backlogs = store.engine().backlogs(vec![(stream, 0), (stream, NEAR_END + 99)]).await.unwrap();
         assert_eq!((backlogs[0].events.len(), backlogs[1].events.len()), (0, 2));
         assert_eq!(store.engine().first_heads(vec![stream.tenant_id], 8).await.unwrap().len(), 8);
     };
     database.assert_bounded_reads("backlogs and first heads", together).await;
-    let commitments = move |store: Arc<dyn LineStore>| async move {
+    let commitments = move |store: Arc<dyn EventLogStore>| async move {
         assert!(store.last_commitment(stream).await.unwrap().is_some());
         assert!(store.commitment_covering(stream, NEAR_END).await.unwrap().is_some());
         for unanchored_only in [false, true] {
@@ -140,16 +140,16 @@ pub(crate) async fn stream_operation_cost_is_independent_of_table_size(database:
         }
     };
     database.assert_bounded_reads("commitments", commitments).await;
-    let corrections = move |store: Arc<dyn LineStore>| async move {
+    let corrections = move |store: Arc<dyn EventLogStore>| async move {
         let chain = CommitmentChainQuery { stream, after: 0, corrections_only: true, limit: 50 };
         assert!(store.chain(chain).await.unwrap().is_empty());
     };
     database.assert_bounded_reads("corrections", corrections).await;
-    let write = move |store: Arc<dyn LineStore>| async move {
+    let write = move |store: Arc<dyn EventLogStore>| async move {
         append(&store, vec![signed(Draft { entity_id: "e-1".to_owned(), ..draft(stream) })]).await;
     };
     database.assert_bounded_reads("an append", write).await;
-    let commit = move |store: Arc<dyn LineStore>| async move {
+    let commit = move |store: Arc<dyn EventLogStore>| async move {
         let last = store.last_commitment(stream).await.unwrap().unwrap().commitment;
         let next = last.sequence_end + 1;
         let (commitment, _) = build_commitment(&store, stream, next, next, last.new_state_root).await;
@@ -160,7 +160,7 @@ pub(crate) async fn stream_operation_cost_is_independent_of_table_size(database:
         assert_eq!(store.chain(chain).await.unwrap().len(), 50);
     };
     database.assert_bounded_reads("a new commitment, and what a proof reads of it", commit).await;
-    let repeat = move |store: Arc<dyn LineStore>| async move {
+    let repeat = move |store: Arc<dyn EventLogStore>| async move {
         let command = Draft { command_id: Some(CommandId::random()), ..draft(stream) };
         let event_id = command.event_id;
         let event = signed(command);
@@ -170,7 +170,7 @@ pub(crate) async fn stream_operation_cost_is_independent_of_table_size(database:
         assert!(store.event(stream, event_id).await.unwrap().is_some());
     };
     database.assert_bounded_reads("a command, its replay and its event", repeat).await;
-    let letters = move |store: Arc<dyn LineStore>| async move {
+    let letters = move |store: Arc<dyn EventLogStore>| async move {
         let of_tenant = DeadLetterFilter { tenant_id: Some(stream.tenant_id), ..DeadLetterFilter::default() };
         let newest = store.list_dead_letters(of_tenant, DeadLetterOrder::Newest(None), 50).await.unwrap();
         assert_eq!(newest.len(), 50);
@@ -197,7 +197,7 @@ pub(crate) async fn diagnosis_cost_is_independent_of_commitment_count(database: 
     store.close().await;
     drop(store);
     database.fill("ves_commitments", &COMMITMENTS).await;
-    let diagnose = |store: Arc<dyn LineStore>| async move {
+    let diagnose = |store: Arc<dyn EventLogStore>| async move {
         let streams = store.diagnose(DiagnosisScope::default()).await.unwrap().streams.unwrap();
         assert_eq!(streams[0].committed, u64::from(FILLED_ROWS) + 1);
     };
@@ -231,7 +231,7 @@ pub(crate) async fn request_and_follower_costs_ignore_table_size(database: Arc<T
     database.fill("leases", &[("name", "name || n")]).await;
     database.fill("follower_cursors", &[("follower", "follower || n")]).await;
 
-    let request = move |store: Arc<dyn LineStore>| async move {
+    let request = move |store: Arc<dyn EventLogStore>| async move {
         assert!(store.api_key(key_hash).await.unwrap().is_some());
         assert!(store.agent_key(tenant_id, agent_id, 1).await.unwrap().is_some());
         assert!(store.active_schema(tenant_id, "order.placed").await.unwrap().is_some());
@@ -240,7 +240,7 @@ pub(crate) async fn request_and_follower_costs_ignore_table_size(database: Arc<T
         assert!(store.swap_budget(budget("tenant:b", 1), None, at(1)).await.unwrap());
     };
     database.assert_bounded_reads("keys, schema and budget of a request", request).await;
-    let follow = move |store: Arc<dyn LineStore>| async move {
+    let follow = move |store: Arc<dyn EventLogStore>| async move {
         assert!(store.acquire_lease("notes", holder, ttl, at(1)).await.unwrap().is_some());
         store.advance_cursor(cursor(2)).await.unwrap();
         assert_eq!(store.cursor("notes", stream).await.unwrap(), 2);
@@ -278,7 +278,7 @@ pub(crate) async fn source_checkpoint_advance_cost_is_independent_of_stream_leng
     database.fill("source_blocks", &blocks).await;
     database.fill("source_times", &[("store_id", "{id}")]).await;
 
-    let step = move |store: Arc<dyn LineStore>| async move {
+    let step = move |store: Arc<dyn EventLogStore>| async move {
         assert!(store.source_checkpoint(&chain_source(1)).await.unwrap().is_some());
         let next = advance(Some(NEAR_END), NEAR_END + 1, 2);
         let batch = freshly_verified(new_events(stream, 2));
@@ -310,7 +310,7 @@ pub(crate) async fn session_cost_is_independent_of_session_count(database: Arc<T
     for (call, limits) in
         [("a session among live ones", limits(0)), ("a session among unused ones", limits(30))]
     {
-        let visit = move |store: Arc<dyn LineStore>| async move {
+        let visit = move |store: Arc<dyn EventLogStore>| async move {
             store.create_browser_session(new_session, limits).await.unwrap();
             assert_eq!(store.browser_session(new_session.cookie_hash).await.unwrap(), Some(new_session));
             store.touch_browser_session(new_session.cookie_hash, at(120)).await.unwrap();
@@ -340,7 +340,7 @@ fn append_avoids_stream_scan_with_many_tenants() {
         let advance_counters =
             format!("UPDATE sequence_counters SET current_sequence = 1 + {FILLED_ROWS} / 200");
         database.execute(&advance_counters).await;
-        let appends = move |store: Arc<dyn LineStore>| async move {
+        let appends = move |store: Arc<dyn EventLogStore>| async move {
             let event = |number| signed(Draft { entity_id: format!("new-{number}"), ..draft(stream) });
             let report = append(&store, (0..100).map(event).collect()).await;
             assert_eq!(summarize_outcomes(&report)[99], "accepted 151");

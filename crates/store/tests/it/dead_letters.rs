@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bowline_store::{
     DeadLetter, DeadLetterCursor, DeadLetterFilter, DeadLetterInsertCounts, DeadLetterLimits,
-    DeadLetterOrder, DeadLetterRetryOutcome, DeadLetterSweepCounts, DeadLetterSweepCutoffs, LetterReason,
-    LetterStatus, LineStore, NewDeadLetter,
+    DeadLetterOrder, DeadLetterRetryOutcome, DeadLetterSweepCounts, DeadLetterSweepCutoffs, EventLogStore,
+    LetterReason, LetterStatus, NewDeadLetter,
 };
 use bowline_types::{EventId, LetterId, StoreId, StreamId};
 
@@ -38,18 +38,18 @@ pub(crate) fn new_dead_letter(stream: StreamId, n: u64) -> NewDeadLetter {
 }
 
 async fn insert(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     letters: &[NewDeadLetter],
     second: i64,
 ) -> DeadLetterInsertCounts {
     store.insert_dead_letters(letters.to_vec(), LIMITS, at(second)).await.unwrap()
 }
 
-async fn list_all(store: &Arc<dyn LineStore>) -> Vec<DeadLetter> {
+async fn list_all(store: &Arc<dyn EventLogStore>) -> Vec<DeadLetter> {
     store.list_dead_letters(DeadLetterFilter::default(), DeadLetterOrder::Oldest(None), 1_000).await.unwrap()
 }
 
-async fn status(store: &Arc<dyn LineStore>, id: LetterId) -> Option<(LetterStatus, u32)> {
+async fn status(store: &Arc<dyn EventLogStore>, id: LetterId) -> Option<(LetterStatus, u32)> {
     store.dead_letter(id).await.unwrap().map(|letter| (letter.status, letter.retry_count))
 }
 

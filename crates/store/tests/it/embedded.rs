@@ -11,7 +11,7 @@ use std::sync::mpsc::channel;
 use bowline_runtime::background;
 use bowline_store::tables::sqlite::StatementError;
 use bowline_store::{
-    DiskSpaceState, LineStore, ReadQuery, SqliteConfig, SqliteStore, StoreError, TxConnection,
+    DiskSpaceState, EventLogStore, ReadQuery, SqliteConfig, SqliteStore, StoreError, TxConnection,
 };
 use futures_util::FutureExt;
 
@@ -20,7 +20,7 @@ use bowline_conformance::events::{
     append, append_new_events, at, freshly_verified, new_events, new_stream, read_whole_stream, signer,
 };
 
-async fn open(config: SqliteConfig) -> Arc<dyn LineStore> {
+async fn open(config: SqliteConfig) -> Arc<dyn EventLogStore> {
     Arc::new(SqliteStore::open(config).await.unwrap().0)
 }
 

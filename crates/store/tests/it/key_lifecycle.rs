@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use bowline_store::{
     AgentKeyChange, AgentKeyFilter, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, ApiKeyAncestor,
-    ApiKeyFilter, ApiKeyRecord, ChangeKind, DescendantKeyPolicy, HashPrefix, KeyChangeOutcome,
-    KeyRegistrationOutcome, KeyRetirement, KeyRotation, KeyRotationOutcome, LineStore, StoreError,
-    VerifiedBatch,
+    ApiKeyFilter, ApiKeyRecord, ChangeKind, DescendantKeyPolicy, EventLogStore, HashPrefix, KeyChangeOutcome,
+    KeyRegistrationOutcome, KeyRetirement, KeyRotation, KeyRotationOutcome, StoreError, VerifiedBatch,
 };
 use bowline_types::{AgentId, StreamId, TenantId};
 use bowline_ves::Hash;
@@ -24,7 +23,7 @@ use bowline_conformance::events::{
 };
 
 /// Registers key 1 of a new agent.
-async fn agent_with_key(store: &Arc<dyn LineStore>) -> AgentKeyIdentifier {
+async fn agent_with_key(store: &Arc<dyn EventLogStore>) -> AgentKeyIdentifier {
     let key = agent_key(TenantId::random(), AgentId::random(), 1);
     assert_eq!(store.register_agent_key(key.clone()).await.unwrap(), KeyRegistrationOutcome::Created);
     key.name()
@@ -43,7 +42,10 @@ fn rotation(name: AgentKeyIdentifier, public_key: u8) -> KeyRotation {
     }
 }
 
-async fn rotate(store: &Arc<dyn LineStore>, rotation: KeyRotation) -> (AgentKeyRecord, Vec<AgentKeyRecord>) {
+async fn rotate(
+    store: &Arc<dyn EventLogStore>,
+    rotation: KeyRotation,
+) -> (AgentKeyRecord, Vec<AgentKeyRecord>) {
     match store.rotate_agent_key(rotation).await.unwrap() {
         KeyRotationOutcome::Rotated { key, retired } => (key, retired),
         other => panic!("{other:?}"),
@@ -54,11 +56,11 @@ fn revoke() -> AgentKeyChange {
     AgentKeyChange::Revoke { reason: Some("laptop lost".to_owned()) }
 }
 
-async fn key_of(store: &Arc<dyn LineStore>, name: AgentKeyIdentifier) -> AgentKeyRecord {
+async fn key_of(store: &Arc<dyn EventLogStore>, name: AgentKeyIdentifier) -> AgentKeyRecord {
     store.agent_key(name.tenant_id, name.agent_id, name.key_id).await.unwrap().unwrap()
 }
 
-fn epoch(store: &Arc<dyn LineStore>) -> u64 {
+fn epoch(store: &Arc<dyn EventLogStore>) -> u64 {
     store.changes().epoch(ChangeKind::AGENT_KEYS)
 }
 
@@ -223,7 +225,7 @@ pub(crate) async fn concurrent_rotations_register_both_keys(database: Arc<TestDa
 }
 
 async fn append_as_of(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: StreamId,
     keys_epoch: u64,
 ) -> Result<(), StoreError> {
@@ -397,14 +399,14 @@ async fn wait_until_blocked(database: &TestDatabase, named: &str) {
 }
 
 fn spawn_revocation(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     name: AgentKeyIdentifier,
 ) -> JoinHandle<Result<KeyChangeOutcome, StoreError>> {
     let store = Arc::clone(store);
     tokio::spawn(async move { store.change_agent_key(name, revoke(), at(5)).await })
 }
 
-async fn wait_until_revoked(store: &Arc<dyn LineStore>, name: AgentKeyIdentifier) {
+async fn wait_until_revoked(store: &Arc<dyn EventLogStore>, name: AgentKeyIdentifier) {
     wait_until_true(|| async { key_of(store, name).await.status == AgentKeyStatus::Revoked }).await;
 }
 

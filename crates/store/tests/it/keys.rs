@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bowline_store::{
     AgentKeyFilter, AgentKeyRecord, AgentKeyStatus, ApiKeyAncestor, ApiKeyRecord, CursorRecord,
-    KeyRegistrationOutcome, LineStore, Permission,
+    EventLogStore, KeyRegistrationOutcome, Permission,
 };
 use bowline_types::{AgentId, StoreId, StreamId, TenantId};
 use bowline_ves::Hash;
@@ -63,7 +63,7 @@ pub(crate) async fn agent_keys_are_listed_oldest_first(database: Arc<TestDatabas
     let agent = AgentId::random();
     let colleague = AgentId::random();
     let key = |agent_id, key_id| agent_key(tenant, agent_id, key_id);
-    let list = async |store: &Arc<dyn LineStore>, agent, limit| {
+    let list = async |store: &Arc<dyn EventLogStore>, agent, limit| {
         store.agent_keys(AgentKeyFilter::new(tenant, agent, limit)).await.unwrap()
     };
     let mut keys = vec![key(agent, 5), key(colleague, 2), key(agent, 1), key(colleague, 4), key(agent, 3)];
@@ -232,7 +232,7 @@ pub(crate) async fn follower_cursor_never_moves_backward(database: Arc<TestDatab
     assert_eq!(store.streams().await.unwrap().len(), 2);
 }
 
-async fn advance(store: &Arc<dyn LineStore>, follower: &str, stream: StreamId, sequence_number: u64) {
+async fn advance(store: &Arc<dyn EventLogStore>, follower: &str, stream: StreamId, sequence_number: u64) {
     let cursor = CursorRecord { follower: follower.to_owned(), stream, sequence_number };
     store.advance_cursor(cursor).await.unwrap();
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bowline_store::tables::postgres::to_store_error;
-use bowline_store::{ChangeKind, Lease, LineStore, StoreError, TxConnection};
+use bowline_store::{ChangeKind, EventLogStore, Lease, StoreError, TxConnection};
 use uuid::Uuid;
 
 use crate::support::{TestDatabase, TestEngine, wait_until_true, within_deadline};
@@ -17,7 +17,7 @@ use bowline_conformance::events::at;
 const NAME: &str = "anchors";
 const LONG_TTL: Duration = Duration::from_secs(60);
 
-async fn acquire(store: &Arc<dyn LineStore>, holder: u128, ttl: Duration) -> Option<Lease> {
+async fn acquire(store: &Arc<dyn EventLogStore>, holder: u128, ttl: Duration) -> Option<Lease> {
     store.acquire_lease(NAME, Uuid::from_u128(holder), ttl, at(0)).await.unwrap()
 }
 
@@ -26,7 +26,7 @@ fn name_holder_and_epoch(lease: &Lease) -> (&str, u128, u64) {
 }
 
 /// Returns whether a write under the lease succeeds.
-async fn can_write(store: &Arc<dyn LineStore>, lease: &Lease) -> bool {
+async fn can_write(store: &Arc<dyn EventLogStore>, lease: &Lease) -> bool {
     match write(store, lease).await {
         Ok(()) => true,
         Err(StoreError::LeaseLost(name)) => {
@@ -37,7 +37,7 @@ async fn can_write(store: &Arc<dyn LineStore>, lease: &Lease) -> bool {
     }
 }
 
-async fn write(store: &Arc<dyn LineStore>, lease: &Lease) -> Result<(), StoreError> {
+async fn write(store: &Arc<dyn EventLogStore>, lease: &Lease) -> Result<(), StoreError> {
     let lease = lease.clone();
     store
         .engine()
@@ -123,7 +123,7 @@ pub(crate) async fn expired_lease_remains_valid_until_taken_over(database: Arc<T
 
 /// Records the lease's epoch in a fenced write, and returns whether it succeeded. Rows are numbered in the
 /// order in which the writes hold the lease.
-async fn try_record_epoch(store: &Arc<dyn LineStore>, lease: &Lease) -> bool {
+async fn try_record_epoch(store: &Arc<dyn EventLogStore>, lease: &Lease) -> bool {
     let lease = lease.clone();
     let engine = store.engine();
     let written = engine.transact(move |tx| {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bowline_store::{
     AgentKeyChange, AgentKeyFilter, AgentKeyRecord, AgentKeyStatus, ApiKeyFilter, ApiKeyRecord,
-    CommitmentFilter, CommitmentOrigin, CursorRecord, DatabaseSchema, DescendantKeyPolicy, KeyRetirement,
-    KeyRotation, LineStore, ReadQuery, SchemaFilter, SchemaStatus, StoreError, TenantSchemaQuota,
+    CommitmentFilter, CommitmentOrigin, CursorRecord, DatabaseSchema, DescendantKeyPolicy, EventLogStore,
+    KeyRetirement, KeyRotation, ReadQuery, SchemaFilter, SchemaStatus, StoreError, TenantSchemaQuota,
 };
 use bowline_types::{AgentId, BatchId, EventId, TenantId};
 use bowline_ves::{Commitment, Hash, Tree};
@@ -109,7 +109,7 @@ pub(crate) async fn a_closed_store_is_unavailable(database: Arc<TestDatabase>) {
 }
 
 async fn call_every_method(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: bowline_types::StreamId,
     event_id: EventId,
 ) -> Vec<(&'static str, Result<(), StoreError>)> {

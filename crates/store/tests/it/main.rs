@@ -1,4 +1,4 @@
-//! The conformance suite, which checks the whole `LineStore` contract on both engines.
+//! The conformance suite, which checks the whole `EventLogStore` contract on both engines.
 //!
 //! A test is an async function that takes a [`bowline_conformance::TestDatabase`], which is an empty SQLite
 //! folder or an empty PostgreSQL database. `conformance!` generates `sqlite::name` and `postgres::name` from

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{CommandId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Draft, VerifiedEvent, leaf_hash};
 use proptest::prelude::*;
@@ -109,7 +109,7 @@ fn both_engines_match_the_reference_model() {
     });
 }
 
-fn check(stores: &[Arc<dyn LineStore>; 2]) {
+fn check(stores: &[Arc<dyn EventLogStore>; 2]) {
     let runtime = tokio::runtime::Handle::current();
     let config = ProptestConfig { cases: CASES, failure_persistence: None, ..ProptestConfig::default() };
     let ran = TestRunner::new(config).run(&history_strategy(), |history| {
@@ -120,7 +120,7 @@ fn check(stores: &[Arc<dyn LineStore>; 2]) {
 }
 
 async fn replay(
-    stores: &[Arc<dyn LineStore>; 2],
+    stores: &[Arc<dyn EventLogStore>; 2],
     history: &[(Vec<GeneratedEvent>, i64)],
     tenant_id: TenantId,
 ) -> Result<(), TestCaseError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_conformance::free_port;
-use bowline_store::{ChangeKind, LineStore, PostgresConfig, PostgresStore, ReadQuery, StoreError};
+use bowline_store::{ChangeKind, EventLogStore, PostgresConfig, PostgresStore, ReadQuery, StoreError};
 use bowline_types::StreamId;
 use sqlx::{Connection, PgConnection};
 use tracing::instrument::WithSubscriber;
@@ -19,7 +19,7 @@ use bowline_conformance::events::{
     signed, signer, summarize_outcomes,
 };
 
-async fn open(config: PostgresConfig) -> Arc<dyn LineStore> {
+async fn open(config: PostgresConfig) -> Arc<dyn EventLogStore> {
     Arc::new(PostgresStore::open(config).await.unwrap().0)
 }
 
@@ -429,7 +429,7 @@ fn append_connections_return_to_the_pool() {
     run(TestEngine::Postgres, |database: Arc<TestDatabase>| async move {
         let config = PostgresConfig { connections_max: 5, ..database.postgres_config() };
         let postgres = PostgresStore::open(config).await.unwrap().0;
-        let store: Arc<dyn LineStore> = Arc::new(postgres.clone());
+        let store: Arc<dyn EventLogStore> = Arc::new(postgres.clone());
         let stream = new_stream();
         for _ in 0..20 {
             append_new_events(&store, stream, 1).await;

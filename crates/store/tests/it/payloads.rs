@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_store::{
-    CommitmentInsertOutcome, CommitmentOrigin, CursorRecord, LineStore, PayloadFacts, PayloadRange,
+    CommitmentInsertOutcome, CommitmentOrigin, CursorRecord, EventLogStore, PayloadFacts, PayloadRange,
     PayloadTotals, PrunablePayloads, ReadQuery, StoreError, StoredEvent,
 };
 use bowline_types::{BatchId, StreamId, chain_stream};
@@ -26,7 +26,7 @@ fn chain() -> StreamId {
 }
 
 /// Appends three batches of ten events, 100 seconds apart.
-async fn fill(store: &Arc<dyn LineStore>) -> Vec<StoredEvent> {
+async fn fill(store: &Arc<dyn EventLogStore>) -> Vec<StoredEvent> {
     for moment in [0, 100, 200] {
         append_at(store, new_events(chain(), 10), at(moment)).await;
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{LineStore, PreparedBatch, StoreError, VerifiedBatch};
+use bowline_store::{EventLogStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::CommandId;
 use bowline_ves::{Draft, VerifiedEvent};
 
@@ -16,7 +16,7 @@ use bowline_conformance::events::{
 /// A batch size at which both engines sequence a batch in advance.
 const PREPARED_BATCH_EVENTS: usize = 40;
 
-async fn prepare(store: &Arc<dyn LineStore>, batch: Vec<VerifiedEvent>) -> PreparedBatch {
+async fn prepare(store: &Arc<dyn EventLogStore>, batch: Vec<VerifiedEvent>) -> PreparedBatch {
     store.prepare(freshly_verified(batch), signer(), at(0)).await
 }
 

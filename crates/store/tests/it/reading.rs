@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{EntityFilter, HeadsQuery, LineStore, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{EntityFilter, EventLogStore, HeadsQuery, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{EventId, StreamId};
 use bowline_ves::{Draft, Hash, leaf_hash};
 
@@ -15,7 +15,7 @@ use bowline_conformance::events::{
 };
 
 /// Creates a stream of twelve events with two entity types, two entities per type, and two event types.
-async fn mixed_stream(store: &Arc<dyn LineStore>) -> StreamId {
+async fn mixed_stream(store: &Arc<dyn EventLogStore>) -> StreamId {
     let stream = new_stream();
     let event = |index: usize| {
         let entity_type = ["order", "invoice", "order"][index % 3].to_owned();

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{LineStore, SourceRescan};
+use bowline_store::{EventLogStore, SourceRescan};
 use bowline_types::{EventId, StreamId, chain_source};
 use uuid::Uuid;
 
@@ -59,7 +59,7 @@ pub(crate) async fn events_are_found_by_a_range_of_ids(database: Arc<TestDatabas
     let id = |index: usize| all[index].envelope.event_id;
     let first = EventId::new(Uuid::nil());
     let last = EventId::new(Uuid::max());
-    let found = |store: Arc<dyn LineStore>, of: StreamId, ids, limit| async move {
+    let found = |store: Arc<dyn EventLogStore>, of: StreamId, ids, limit| async move {
         store.events_between(of, ids, limit).await.unwrap()
     };
     assert_eq!(found(Arc::clone(&store), stream, first..last, 100).await, all);

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bowline_store::{AgentKeyRecord, AgentKeyStatus, CommitmentOrigin, LineStore};
+use bowline_store::{AgentKeyRecord, AgentKeyStatus, CommitmentOrigin, EventLogStore};
 use bowline_types::{AgentId, BatchId, StreamId};
 use bowline_ves::{Commitment, Draft, Hash, Tree};
 use sqlx::postgres::PgRow;
@@ -18,7 +18,7 @@ use bowline_conformance::events::{append, at, draft, new_stream, signed};
 const AGENT: AgentId = AgentId::from_bytes([2; 16]);
 
 /// Creates two streams of 30 recent events, a commitment on the first stream, and two keys of one agent.
-async fn populated(database: &TestDatabase) -> (Arc<dyn LineStore>, StreamId) {
+async fn populated(database: &TestDatabase) -> (Arc<dyn EventLogStore>, StreamId) {
     let store = database.open().await;
     let now = bowline_types::Timestamp::from_chrono(chrono::Utc::now()).to_string();
     let streams = [new_stream(), new_stream()];

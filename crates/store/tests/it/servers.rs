@@ -7,8 +7,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use bowline_store::{
-    DatabaseSchema, LineStore, Migration, PostgresConfig, PostgresInspector, PostgresSnapshot, PostgresStore,
-    StoreError, SubsystemMigrations,
+    DatabaseSchema, EventLogStore, Migration, PostgresConfig, PostgresInspector, PostgresSnapshot,
+    PostgresStore, StoreError, SubsystemMigrations,
 };
 use sqlx::{AssertSqlSafe, PgConnection};
 use tempfile::TempDir;
@@ -21,7 +21,7 @@ use bowline_conformance::events::{
 };
 use bowline_conformance::free_port;
 
-async fn open(config: PostgresConfig) -> Arc<dyn LineStore> {
+async fn open(config: PostgresConfig) -> Arc<dyn EventLogStore> {
     Arc::new(PostgresStore::open(config).await.unwrap().0)
 }
 

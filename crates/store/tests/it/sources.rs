@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_store::{
-    AgentKeyChange, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, AppendOutcome, LineStore,
+    AgentKeyChange, AgentKeyIdentifier, AgentKeyRecord, AgentKeyStatus, AppendOutcome, EventLogStore,
     SourceCheckpoint, SourceCheckpointAdvance, SourceWatermarkUpdate, StoreError, StoredEvent, StoredReceipt,
     VerifiedBatch, sign_receipts, source_time,
 };
@@ -41,7 +41,7 @@ fn step(from: u64, blocks: &[(u64, u64)]) -> SourceCheckpointAdvance {
 }
 
 async fn append_step(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     advance: SourceCheckpointAdvance,
     events: Vec<VerifiedEvent>,
 ) -> Result<u64, StoreError> {
@@ -52,7 +52,7 @@ fn new_chain_events(count: usize) -> Vec<VerifiedEvent> {
     new_events(chain_stream(CHAIN), count)
 }
 
-async fn stored_checkpoint(store: &Arc<dyn LineStore>) -> Option<(u64, u64, u64)> {
+async fn stored_checkpoint(store: &Arc<dyn EventLogStore>) -> Option<(u64, u64, u64)> {
     let checkpoint = store.source_checkpoint(&chain_source(CHAIN)).await.unwrap()?;
     assert_eq!(checkpoint.stream, chain_stream(CHAIN));
     let block = checkpoint.block?;
@@ -69,7 +69,7 @@ async fn assert_count(database: &TestDatabase, count: u64, of: &str) {
     database.execute(&sql).await;
 }
 
-async fn blocks(store: &Arc<dyn LineStore>) -> Vec<(u64, u64)> {
+async fn blocks(store: &Arc<dyn EventLogStore>) -> Vec<(u64, u64)> {
     let kept = store.source_blocks(&chain_source(CHAIN)).await.unwrap();
     kept.iter().map(|block| (block.height, block.head)).collect()
 }

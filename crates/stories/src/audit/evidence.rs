@@ -8,8 +8,8 @@ use std::collections::{HashMap, HashSet};
 
 use bowline_causation::call::approval_id;
 use bowline_causation::{CausationJournal, CausedBy, names};
+use bowline_event_log::CheckpointKind;
 use bowline_http::ApiError;
-use bowline_line::CheckpointKind;
 use bowline_store::{ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
 use bowline_verify::audit::{EvidenceLine, event_of_line};

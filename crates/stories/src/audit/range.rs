@@ -4,9 +4,9 @@
 //! the head, so it includes all later outcomes of the period's calls and a monitor can confirm its end.
 
 use bowline_causation::{CausationJournal, names};
+use bowline_event_log::export::ExportCheckpoint;
+use bowline_event_log::{CheckpointError, CheckpointKind, CommitError, CommitRange, EventLogHandle};
 use bowline_http::ApiError;
-use bowline_line::export::ExportCheckpoint;
-use bowline_line::{CheckpointError, CheckpointKind, CommitError, CommitRange, EventLogHandle};
 use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
 use bowline_types::{Code, StreamId, TenantId, Timestamp};
 

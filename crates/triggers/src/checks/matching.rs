@@ -15,14 +15,14 @@ pub(super) fn check_matching_progress(facts: &TriggerFacts) -> CheckFinding {
     };
     if matching.triggers == 0 && matching.last_matched_at.is_none() {
         return CheckFinding::not_applicable("there is no trigger")
-            .with_evidence("events on the line", matching.lag_events);
+            .with_evidence("events in the event log", matching.lag_events);
     }
     let waiting = facts.waiting_jobs.as_ref().map_or(0, |waiting| *waiting);
     let still = matching.last_matched_at.map(|at| secs_since(at, facts.now));
     let behind = matching.lag_events;
     let finding = if behind > 0 && waiting >= QUEUE_FULL_JOBS {
         CheckFinding::warn(
-            "matching is paused until the job queue drains; events remain on the line and none is lost",
+            "matching is paused until the job queue drains; events remain in the event log and none is lost",
             "see the check queue_depth",
         )
     } else if behind > 0 && still.is_none_or(|secs| secs >= threshold::STALLED_SECS) {

@@ -107,4 +107,3 @@ impl Handle {
         Ok(WriteCheck { quotas })
     }
 }
-

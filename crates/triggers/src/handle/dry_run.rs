@@ -130,7 +130,7 @@ impl Handle {
         };
         let mut heads = tenant_streams(self.store(), tenant_id).await?;
         // Search the node's own stores first, because a client can reuse the ID of one of the node's events.
-        heads.sort_by_key(|head| !bowline_line::authorship::is_node_store(head.stream.store_id));
+        heads.sort_by_key(|head| !bowline_event_log::authorship::is_node_store(head.stream.store_id));
         for head in heads {
             if wanted.is_some_and(|stream| stream != head.stream) {
                 continue;

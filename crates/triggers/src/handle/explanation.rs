@@ -30,10 +30,10 @@ pub struct Explanation {
 /// A summary of the event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventSummary {
-    /// Its id, if it is on the line.
+    /// Its id, if it is in the event log.
     #[schema(value_type = Option<String>, format = "uuid")]
     pub event_id: Option<EventId>,
-    /// Its sequence number, if it is on the line.
+    /// Its sequence number, if it is in the event log.
     pub sequence_number: Option<u64>,
     /// Its type.
     pub event_type: String,

@@ -36,10 +36,10 @@ impl<Call, Answer> Combiner<Call, Answer> {
         let (reply, mut answer) = oneshot::channel();
         self.lock_waiting().push_back((call, reply));
         loop {
-            let _turn = tokio::select! {
+            let _guard = tokio::select! {
                 biased;
                 answer = &mut answer => return answer.ok(),
-                turn = self.executor_lock.lock() => turn,
+                guard = self.executor_lock.lock() => guard,
             };
             let (calls, replies) = self.next_group();
             if !calls.is_empty() {

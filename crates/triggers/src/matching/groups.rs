@@ -90,7 +90,7 @@ impl MatchingLane {
         let permit = tokio::select! {
             biased;
             () = shutdown.begun() => return Ok(PageCommitOutcome::CutOff),
-            turn = context.group_queues.ungrouped_permits.acquire() => turn,
+            permit = context.group_queues.ungrouped_permits.acquire() => permit,
         };
         // If the group committed but its response was lost, this step detects that the cursor has moved.
         let mut committed = Box::pin(commit_ungrouped(context, step));

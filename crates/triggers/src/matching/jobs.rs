@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_deliveries::tables::NewJob;
-use bowline_store::{LineStore, StoreError, StoredEvent};
+use bowline_store::{EventLogStore, StoreError, StoredEvent};
 use bowline_types::{EventId, LiteralValue, StreamId};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
@@ -36,7 +36,7 @@ pub(crate) fn job_id(trigger_id: Uuid, action_id: Uuid, occurrence: Uuid) -> Uui
 /// Returns the JSON text of a job's event, loading it if the job only has a reference. Returns `None` if the referenced
 /// event is not in the event log or its payload was removed.
 pub(crate) async fn load_event_text(
-    store: &dyn LineStore,
+    store: &dyn EventLogStore,
     job: &NewJob,
 ) -> Result<Option<Arc<str>>, StoreError> {
     let Ok([LiteralValue(Value::Object(added))]) = serde_json::from_str::<[LiteralValue; 1]>(&job.event)

@@ -10,7 +10,7 @@ use bowline_deliveries::OrderingRule;
 use bowline_deliveries::tables::NewJob;
 use bowline_deliveries::tables::ordering::OrderingKeys;
 use bowline_runtime::compute;
-use bowline_store::{LineStore, StoreError};
+use bowline_store::{EventLogStore, StoreError};
 use uuid::Uuid;
 
 use super::MatchingContext;
@@ -56,7 +56,7 @@ impl MatchingContext {
 }
 
 pub(crate) async fn render_keys(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     mut jobs: Vec<(NewJob, Arc<OrderingRule>)>,
 ) -> Result<OrderingKeys, StoreError> {
     let mut keys = OrderingKeys::new();

@@ -92,7 +92,7 @@ impl ActionSettingsProcessor for StubActionRules {
 /// A test fixture: a store, and the matcher's clock and settings.
 struct MatcherFixture {
     folder: tempfile::TempDir,
-    store: Arc<dyn LineStore>,
+    store: Arc<dyn EventLogStore>,
     clock: Arc<PanickingClock>,
     config: MatchingConfig,
 }

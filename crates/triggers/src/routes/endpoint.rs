@@ -238,7 +238,7 @@ pub(super) async fn test(
     let organization = state.authorize_endpoint_change(&member, id).await?;
     let TestActionRequest { event } = written.for_organization(organization)?;
     state.triggers.endpoint(organization, id).await?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, organization).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, organization).await?;
     let test = TestSendAction::Stored { owner: trigger_owner(id), action_id: id };
     let sent = state.deliveries.test_send_as(author_of(&member), organization, test, event).await;
     state.record_audit_entry(&member, organization, "endpoint.tested", id).await;

@@ -44,7 +44,7 @@ pub struct TriggerRoutes {
     /// Deliveries, for test sends.
     pub deliveries: DeliveryService,
     /// The event log, whose store also holds the deliveries.
-    pub line: bowline_line::EventLogHandle,
+    pub line: bowline_event_log::EventLogHandle,
     /// The record of native actions.
     pub journal: CausationJournal,
     /// Provides access to the calls of named actions.

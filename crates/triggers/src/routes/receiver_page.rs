@@ -69,12 +69,12 @@ struct ReceiverPageVisitor {
 async fn show_page(
     State(state): State<TriggerRoutes>,
     access: AccessControl,
-    guest: SessionOrLinkRequest,
+    link_request: SessionOrLinkRequest,
     budget: ResponseBudget,
     PathParams(token): PathParams<String>,
     QueryStringParams(query): QueryStringParams<ReceiverPageQuery>,
 ) -> Result<Response, ApiError> {
-    guest.admit_anonymous()?;
+    link_request.admit_anonymous()?;
     let visitor = match resolve_visitor(&state, &token).await? {
         Ok(visitor) => visitor,
         Err(refused) => return Ok(refused),
@@ -83,7 +83,7 @@ async fn show_page(
     // Reserve memory first. It is charged to the client address, and a visitor must not hold one of the
     // organization's permits while waiting for it.
     budget.reserve(PAGE_BYTES).await?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, visitor.organization).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, visitor.organization).await?;
     let filter =
         JobFilter { before, limit: MESSAGES_PER_PAGE + 1, without_events: true, ..visitor.message_filter() };
     let mut jobs = state.triggers.jobs().jobs(filter).await?;
@@ -137,7 +137,7 @@ async fn replay(
     visitor: &ReceiverPageVisitor,
     filter: JobFilter,
 ) -> Result<usize, ApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, visitor.organization).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, visitor.organization).await?;
     let (replayed, _) = state.triggers.redeliver(filter).await?;
     remove_redis_dead_letters(state, &replayed).await;
     if !replayed.is_empty() {
@@ -255,5 +255,3 @@ fn render_document(title: &str, body: &str) -> String {
          <h1>{title}</h1>{body}</html>"
     )
 }
-
-

@@ -46,7 +46,7 @@ struct StreamSelector {
 pub(super) struct DryRunRequestBody {
     /// An unsaved trigger definition.
     trigger: Option<Box<TriggerInput>>,
-    /// An event on the line.
+    /// An event in the event log.
     #[schema(value_type = Option<String>, format = "uuid")]
     event_id: Option<EventId>,
     /// The event's stream. If omitted, all streams that could contain it are searched.
@@ -146,7 +146,7 @@ pub(super) async fn dry_run(
         return Err(unexpected_field_error("trigger", "POST /api/v1/triggers/dry-run"));
     }
     let event = wanted.into_event(&member)?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
     let trigger = state.triggers.get(organization, id).await?;
     let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
     let explanation = state.triggers.dry_run(organization, DryRunTrigger::Stored(id), event).await?;
@@ -169,7 +169,7 @@ pub(super) async fn dry_run_given(
     let mut wanted = written.for_organization(organization)?;
     let trigger = wanted.trigger.take().ok_or_else(|| missing_field_error("trigger"))?;
     let event = wanted.into_event(&member)?;
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
     let trigger = Box::new(trigger.expanded());
     let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
     let explanation = state.triggers.dry_run(organization, DryRunTrigger::Given(trigger), event).await?;
@@ -234,8 +234,8 @@ pub(super) async fn test(
     // An action that forwards events to an endpoint is sent by that endpoint.
     let (owner_id, sent_id) = state.triggers.sender_of(organization, trigger_id, action_id).await?;
     let test = TestSendAction::Stored { owner: trigger_owner(owner_id), action_id: sent_id };
-    let _turn = access.acquire_work_permit(LongWorkKind::Sends, organization).await?;
-    let _bulk_turn = access.acquire_bulk_permit(organization).await;
+    let _permit = access.acquire_work_permit(LongWorkKind::Sends, organization).await?;
+    let _bulk_permit = access.acquire_bulk_permit(organization).await;
     let sent = state.deliveries.test_send_as(author_of(&member), organization, test, event).await;
     let attempt = sent.map_err(TriggerError::from)?;
     state.record_audit_entry(&member, organization, "trigger.tested", trigger_id).await;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bowline_causation::{EVENT_RETRACTED, is_bookkeeping, names};
-use bowline_line::authorship::is_node_event;
+use bowline_event_log::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{
     FieldPath, JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value,

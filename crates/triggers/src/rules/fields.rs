@@ -151,7 +151,6 @@ fn unknown_field_message(name: &str, fields: &[(&str, EventFieldKind)]) -> Strin
     }
 }
 
-
 /// Estimates a field's selectivity. A higher value means that fewer events share any given value.
 pub(super) fn selectivity(name: &str) -> u8 {
     match name {

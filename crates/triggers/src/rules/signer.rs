@@ -66,7 +66,6 @@ pub(super) fn compile(
     }))
 }
 
-
 /// Returns one of the node's own event types that the conditions select without checking the signer.
 pub(crate) fn unguarded_type(registry: Option<&str>, conditions: &[ConditionRecord]) -> Option<String> {
     root_conditions(registry, conditions).iter().find_map(find_unguarded_type)

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::{fmt, ptr};
 
-use bowline_line::authorship::is_node_event;
+use bowline_event_log::authorship::is_node_event;
 use bowline_store::StoredEvent;
 use bowline_types::{FieldPath, TenantId, public_tenant};
 use bowline_ves::Payload;

@@ -33,7 +33,7 @@ impl TriggerFault {
     pub const fn expected(self) -> &'static str {
         match self {
             Self::JobId => "the id derived from the trigger, action and occurrence",
-            Self::JobEvent => "a job for an event on the line",
+            Self::JobEvent => "a job for an event in the event log",
             Self::StrayPart => "an existing parent trigger",
             Self::Revision => "a revision up to the epoch of triggers",
             Self::Mark => "marks up to the cursor of matching",

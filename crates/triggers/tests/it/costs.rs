@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bowline_conformance::events::{append_new_events, at, new_stream};
 use bowline_conformance::{FILLED_ROWS, TestDatabase, TestEngine};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_triggers::tables::{
     ConditionStateKey, FollowUpEvent, FollowUpWatch, MatchCommit, ProcessedEvent, PutTriggerOutcome,
     TriggerFilter, TriggerRecord, WatchChanges,
@@ -78,7 +78,7 @@ pub(crate) async fn match_commit_and_trigger_list_costs_are_independent_of_trigg
     database.fill("processed_events", &marks).await;
 
     let mine = TriggerFilter { tenant_id: Some(record.tenant_id), limit: 50, ..TriggerFilter::default() };
-    let request = move |line: Arc<dyn LineStore>| async move {
+    let request = move |line: Arc<dyn EventLogStore>| async move {
         let store = TestTables::new(line);
         assert_eq!(store.triggers(mine).await.unwrap().1, 1);
         let known = record.revision;
@@ -88,7 +88,7 @@ pub(crate) async fn match_commit_and_trigger_list_costs_are_independent_of_trigg
         assert_eq!(store.trigger_changes(known, 50).await.unwrap().len(), 50);
     };
     database.assert_bounded_reads("a tenant's request", request).await;
-    let matching = move |line: Arc<dyn LineStore>| async move {
+    let matching = move |line: Arc<dyn EventLogStore>| async move {
         let store = TestTables::new(line);
         assert_eq!(store.trigger_state(vec![key.clone()]).await.unwrap().len(), 1);
         store.commit_matches(step_with_state(stream, 1, &key, second), at(1)).await.unwrap();
@@ -117,7 +117,7 @@ pub(crate) async fn match_commit_cost_is_independent_of_other_triggers_watches(d
     ];
     database.fill("event_watches", &watches).await;
 
-    let matching = move |line: Arc<dyn LineStore>| async move {
+    let matching = move |line: Arc<dyn EventLogStore>| async move {
         let store = TestTables::new(line);
         assert_eq!(store.next_watch_deadline(stream).await.unwrap(), Some(600));
         let over = store.expired_watches(stream, 100_000, Vec::new(), 50).await.unwrap();
@@ -162,7 +162,7 @@ pub(crate) async fn match_commit_cost_is_independent_of_the_triggers_own_watch_c
             follow_ups: follows,
             expired: ended,
         };
-        let matching = move |line: Arc<dyn LineStore>| async move {
+        let matching = move |line: Arc<dyn EventLogStore>| async move {
             let store = TestTables::new(line);
             store
                 .commit_matches(MatchCommit { watch_changes: watching, ..step(stream, 1, 2) }, at(1))
@@ -229,7 +229,7 @@ pub(crate) async fn subject_watches_are_not_reread_per_follow_up(database: Arc<T
         ("answers", MatchCommit { watch_changes: watching, ..step(stream, 1, 2) }, 1_509),
         ("their retraction", MatchCommit { retracted, ..step(stream, 2, 3) }, 1_504),
     ] {
-        let matching = move |line: Arc<dyn LineStore>| async move {
+        let matching = move |line: Arc<dyn EventLogStore>| async move {
             let store = TestTables::new(line);
             assert!(store.triggers_at_watch_limit(vec![trigger_id; 2]).await.unwrap().is_empty());
             store.commit_matches(step, at(1)).await.unwrap();

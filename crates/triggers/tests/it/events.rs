@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bowline_runtime::{Clock, SystemClock};
-use bowline_store::{LineStore, StoredEvent, VerifiedBatch};
+use bowline_store::{EventLogStore, StoredEvent, VerifiedBatch};
 use bowline_types::{EventId, StreamId, chain_agent, chain_stream};
 use bowline_ves::{Draft, SecretKey, SequencerSigner, VerifiedEvent, sign_envelope, verify};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ pub(crate) fn retraction(of: &VerifiedEvent) -> VerifiedEvent {
 }
 
 /// Appends events and returns them as stored.
-pub(crate) async fn append(store: &Arc<dyn LineStore>, events: Vec<VerifiedEvent>) -> Vec<StoredEvent> {
+pub(crate) async fn append(store: &Arc<dyn EventLogStore>, events: Vec<VerifiedEvent>) -> Vec<StoredEvent> {
     let names: Vec<_> = events.iter().map(|e| (e.envelope.stream, e.envelope.event_id)).collect();
     let key = SecretKey::from_seed([1; 32]);
     let signer = Arc::new(SequencerSigner { sequencer_id: Uuid::from_u128(33), key_version: 1, key });

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bowline_conformance::events::signer;
 use bowline_deliveries::tables::{BreakerKey, BreakerReport, BreakerSettings, JobState};
-use bowline_line::{EventLogDependencies, EventLogService};
+use bowline_event_log::{EventLogDependencies, EventLogService};
 use bowline_runtime::{Clock, ManualClock, ShutdownSignal, SystemClock, TaskSupervisor};
-use bowline_store::{LineStore, ReadQuery, StoredEvent};
+use bowline_store::{EventLogStore, ReadQuery, StoredEvent};
 use bowline_triggers::{
     EndpointChanges, EndpointOutageMonitor, EndpointView, NOTIFICATIONS_STORE, trigger_owner,
 };
@@ -47,7 +47,7 @@ impl FailingEndpointFixture {
         store.register_sequencer_key(signer.sequencer_id, public_key, self.clock.now()).await.unwrap();
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let dependencies = EventLogDependencies { store, signer, clock, payloads: None };
-        let (service, line) = EventLogService::build(&bowline_line::Config::default(), dependencies);
+        let (service, line) = EventLogService::build(&bowline_event_log::Config::default(), dependencies);
         service.spawn(&TaskSupervisor::new(ShutdownSignal::new()));
         EndpointOutageMonitor::new(line, &Secret::new("a secret of all processes"), days)
     }
@@ -72,7 +72,7 @@ impl FailingEndpointFixture {
 
     async fn notices(&self) -> Vec<StoredEvent> {
         let stream = StreamId::new(self.tenant, NOTIFICATIONS_STORE);
-        let store: &dyn LineStore = self.process.store.as_ref();
+        let store: &dyn EventLogStore = self.process.store.as_ref();
         store.read(ReadQuery::from(stream, 1, 10)).await.unwrap().events
     }
 }

@@ -12,7 +12,7 @@ use bowline_deliveries::{
     ActionSettingsProcessor, ActionValidationContext, SealedActionConfig, SecretRotation,
 };
 use bowline_runtime::{Clock, ShutdownSignal, SystemClock, TaskSupervisor};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_triggers::{Config, FieldProblem, Handle, MatchingConfig, TriggerDependencies, TriggerService};
 use bowline_types::TenantId;
 use serde_json::Value;
@@ -92,7 +92,7 @@ impl ActionSettingsProcessor for StubActionRules {
 /// A simulated node process.
 pub(crate) struct TestProcess {
     pub(crate) handle: Handle,
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     pub(crate) tables: TestTables,
     tasks: TaskSupervisor,
 }
@@ -114,13 +114,13 @@ impl TestProcess {
     }
 
     /// Starts a matching process on an open store.
-    pub(crate) fn start(store: Arc<dyn LineStore>, matching: MatchingConfig) -> Self {
+    pub(crate) fn start(store: Arc<dyn EventLogStore>, matching: MatchingConfig) -> Self {
         Self::start_with_clock(store, matching, Arc::new(SystemClock))
     }
 
     /// Like `start`, but with a custom clock.
     pub(crate) fn start_with_clock(
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         matching: MatchingConfig,
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -129,7 +129,7 @@ impl TestProcess {
         process
     }
 
-    fn idle_on_store(store: Arc<dyn LineStore>, matching: MatchingConfig) -> Self {
+    fn idle_on_store(store: Arc<dyn EventLogStore>, matching: MatchingConfig) -> Self {
         Self::build(store, matching, Arc::new(SystemClock)).0
     }
 
@@ -144,7 +144,7 @@ impl TestProcess {
     }
 
     fn build(
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         matching: MatchingConfig,
         clock: Arc<dyn Clock>,
     ) -> (Self, TriggerService) {
@@ -152,7 +152,7 @@ impl TestProcess {
     }
 
     fn build_with_config(
-        store: Arc<dyn LineStore>,
+        store: Arc<dyn EventLogStore>,
         config: Config,
         clock: Arc<dyn Clock>,
     ) -> (Self, TriggerService) {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bowline_conformance::events::{append_new_events, at, new_stream};
 use bowline_conformance::{TestDatabase, TestEngine, wait_until_true};
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings, JOBS, JobStore, NewJob};
-use bowline_store::{DatabaseSchema, LineStore, StoreError};
+use bowline_store::{DatabaseSchema, EventLogStore, StoreError};
 use bowline_triggers::tables::{
     self, ConditionRecord, ConditionStateKey, FOLLOWER, MatchCommit, ProcessedEvent, PutTriggerOutcome,
     TRIGGERS, TriggerChange, TriggerFilter, TriggerQuota, TriggerRecord, TriggerStore, WatchChanges,
@@ -33,7 +33,7 @@ pub(crate) fn schema() -> DatabaseSchema {
 /// The tables of a store.
 #[derive(Debug, Clone)]
 pub(crate) struct TestTables {
-    pub(crate) line: Arc<dyn LineStore>,
+    pub(crate) line: Arc<dyn EventLogStore>,
     pub(crate) jobs: Arc<dyn JobStore>,
     triggers: Arc<dyn TriggerStore>,
 }
@@ -47,7 +47,7 @@ impl Deref for TestTables {
 }
 
 impl TestTables {
-    pub(crate) fn new(line: Arc<dyn LineStore>) -> Self {
+    pub(crate) fn new(line: Arc<dyn EventLogStore>) -> Self {
         let engine = line.engine();
         let jobs = bowline_deliveries::tables::open(&engine);
         let triggers = tables::open(&engine);

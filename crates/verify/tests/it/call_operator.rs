@@ -8,8 +8,8 @@ use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, TenantId, Time
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::erasure::{self, ErasureRequest};
 use bowline_ves::{
-    ExportedKey, Commitment, Draft, Envelope, ExportHeader, Hash, Placement, Receipt,
-    SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
+    Commitment, Draft, Envelope, ExportHeader, ExportedKey, Hash, Placement, Receipt, SecretKey,
+    SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use bowline_workflow::call::review_workflow;
 use bowline_workflow::{Action, Actor, EventPosition, Instance, Method, Record, hash_of};
@@ -286,7 +286,12 @@ impl ForgingOperator {
         };
         let mut writer = VersionedExportWriter::new(3, &header, &[], None).unwrap();
         writer
-            .agent_key(&ExportedKey { agent_id: names::JOURNAL_SIGNER, agent_key_id: 1, public_key, ml_dsa_65_public_key: None })
+            .agent_key(&ExportedKey {
+                agent_id: names::JOURNAL_SIGNER,
+                agent_key_id: 1,
+                public_key,
+                ml_dsa_65_public_key: None,
+            })
             .unwrap();
         for event in range.iter().map(|index| &self.events[*index]) {
             if let Some(erasure) = &event.erasure {

@@ -5,9 +5,8 @@
 use bowline_types::{BatchId, EventId, Timestamp};
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::{
-    ExportedKey, Commitment, Draft, Envelope, ExportHeader, Hash, Payload, Placement,
-    Receipt, SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash,
-    sign_envelope,
+    Commitment, Draft, Envelope, ExportHeader, ExportedKey, Hash, Payload, Placement, Receipt, SecretKey,
+    SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use serde_json::{Value, json};
 
@@ -152,7 +151,9 @@ pub(crate) fn export(events: &[(&str, bool)]) -> String {
         ExportHeader { stream, sequence_start: 1, sequence_end: count, exported_at: at, sequencer_keys };
     let mut writer = VersionedExportWriter::new(1, &header, &[], None).unwrap();
     for (number, (text, is_first_release)) in (1_u8..).zip(events) {
-        writer.agent_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key: None }).unwrap();
+        writer
+            .agent_key(&ExportedKey { agent_id, agent_key_id, public_key, ml_dsa_65_public_key: None })
+            .unwrap();
         event["event_id"] = json!(EventId::from_bytes([number; 16]));
         let envelope = Envelope { payload: Payload::Plain((*text).into()), ..sign(&event) };
         writer.event(&envelope, &seal(&envelope, number.into(), at, *is_first_release)).unwrap();

@@ -7,11 +7,11 @@ mod audit_files;
 mod call_histories;
 mod call_operator;
 mod corpus;
+#[path = "../../../ves/tests/it/earlier_export.rs"]
+mod earlier_export;
 mod forger;
 mod limits;
 mod pins;
 mod proof_formats;
-#[path = "../../../ves/tests/it/earlier_export.rs"]
-mod earlier_export;
 mod signed_stream;
 mod voters;

@@ -11,15 +11,14 @@ use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, Timestamp};
 use bowline_verify::bundle::manifest_hash;
 use bowline_ves::erasure::{self, ErasureRequest};
 use bowline_ves::{
-    ExportedKey, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, Hash, Placement,
-    Receipt, SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash,
-    sign_envelope,
+    AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportedKey, Hash, Placement, Receipt,
+    SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::earlier_export::VersionedExportWriter;
 use crate::call_operator::{TENANT, sequencer, time};
+use crate::earlier_export::VersionedExportWriter;
 
 const ORIGIN: &str = "shop.example/log";
 const COSIGNED_AT_SECS: u64 = 1_800_000_600;
@@ -118,7 +117,8 @@ impl SignedStreamFixture {
         let checkpoint = json!(evidence).to_string();
         let proofs = self.erasure_proofs(end);
         let version = if proofs.is_empty() { 4 } else { 5 };
-        let mut writer = VersionedExportWriter::new(version, &self.header(end), &[], Some(&checkpoint)).unwrap();
+        let mut writer =
+            VersionedExportWriter::new(version, &self.header(end), &[], Some(&checkpoint)).unwrap();
         self.write_events(&mut writer, end, &inclusions);
         for proof in proofs {
             writer.erasure_proof(&proof.to_string()).unwrap();
@@ -221,7 +221,14 @@ impl SignedStreamFixture {
             let LoggedEvent { envelope, key, commitment, erasure } = self.event(number);
             let Envelope { source_agent_id: agent_id, agent_key_id, .. } = *envelope;
             if written_keys.insert((agent_id, agent_key_id)) {
-                writer.agent_key(&ExportedKey { agent_id, agent_key_id, public_key: *key, ml_dsa_65_public_key: None }).unwrap();
+                writer
+                    .agent_key(&ExportedKey {
+                        agent_id,
+                        agent_key_id,
+                        public_key: *key,
+                        ml_dsa_65_public_key: None,
+                    })
+                    .unwrap();
             }
             if let Some(erasure) = erasure {
                 writer.erasure(erasure).unwrap();

@@ -3,9 +3,7 @@
 use bowline_types::StreamId;
 use serde::Deserialize;
 
-use crate::export::{
-    EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, WireExportHeader,
-};
+use crate::export::{EXPORT_VERSION, EXPORT_VERSION_3, ExportHeader, WireExportHeader};
 use crate::succession::KeySuccession;
 
 pub(super) fn parse_header(text: &str) -> Result<(u32, ExportHeader, Vec<KeySuccession>), String> {

@@ -5,8 +5,8 @@
 use bowline_types::{EventId, StoreId, StreamId};
 use bowline_ves::erasure::{self, ErasureError, ErasureRequest};
 use bowline_ves::{
-    Draft, ERASED_PAYLOAD, Envelope, KeySuccession, Payload, SecretKey, SequencerKeyRecord,
-    TrustedKeys, check_stored_hashes, event_signing_hash, sign_envelope, verify, verify_export,
+    Draft, ERASED_PAYLOAD, Envelope, KeySuccession, Payload, SecretKey, SequencerKeyRecord, TrustedKeys,
+    check_stored_hashes, event_signing_hash, sign_envelope, verify, verify_export,
 };
 
 use crate::earlier_export::VersionedExportWriter;

@@ -7,9 +7,9 @@
 use bowline_types::BatchId;
 use bowline_ves::erasure::Erasure;
 use bowline_ves::{
-    ExportItem, ExportVerifier, ExportWriter,
-    ExportedKey, Commitment, Envelope, ExportError, ExportHeader, ExportReport, Hash,
-    Receipt, SecretKey, SequencerKeyRecord, Tree, TrustedKeys, event_signing_hash, leaf_hash, verify_export,
+    Commitment, Envelope, ExportError, ExportHeader, ExportItem, ExportReport, ExportVerifier, ExportWriter,
+    ExportedKey, Hash, Receipt, SecretKey, SequencerKeyRecord, Tree, TrustedKeys, event_signing_hash,
+    leaf_hash, verify_export,
 };
 use proptest::prelude::*;
 use sha2::{Digest, Sha256};

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::BatchId;
 use bowline_ves::{
-    ExportedKey, Commitment, Draft, Envelope, ExportReport, Hash, Placement, Receipt, Tree,
-    TrustedKeys, UNPROVEN, event_signing_hash, leaf_hash, sign_envelope, verify_export,
+    Commitment, Draft, Envelope, ExportReport, ExportedKey, Hash, Placement, Receipt, Tree, TrustedKeys,
+    UNPROVEN, event_signing_hash, leaf_hash, sign_envelope, verify_export,
 };
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};

@@ -3,8 +3,8 @@
 
 use bowline_types::{StreamId, public_tenant};
 use bowline_ves::{
-    Draft, Envelope, ExportError, ExportHeader, ExportReport, Payload, TrustedKeys,
-    check_hashes, event_signing_hash, sign_envelope, verify, verify_export,
+    Draft, Envelope, ExportError, ExportHeader, ExportReport, Payload, TrustedKeys, check_hashes,
+    event_signing_hash, sign_envelope, verify, verify_export,
 };
 
 use crate::earlier_export::VersionedExportWriter;
@@ -31,7 +31,8 @@ fn export_and_verify(
     let signing_hash = event_signing_hash(envelope);
     let receipt =
         samples::sequencer().seal(stream, envelope.event_id, &signing_hash, 1, samples::sample_time());
-    let mut writer = VersionedExportWriter::new(1, &ExportHeader { stream, ..header(1, 1) }, &[], None).unwrap();
+    let mut writer =
+        VersionedExportWriter::new(1, &ExportHeader { stream, ..header(1, 1) }, &[], None).unwrap();
     writer.agent_key(&agent_key()).unwrap();
     writer.event(envelope, &receipt).unwrap();
     let (file, _) = writer.finish(1).unwrap();

@@ -1,8 +1,8 @@
 //! Key successions: trust moves forward from a pinned key, and only by that key's signature.
 
 use bowline_ves::{
-    KeySuccession, SecretKey, SequencerKeyRecord, SequencerSigner, SuccessionError,
-    TrustedKeys, event_signing_hash, follow_successions, verify_export,
+    KeySuccession, SecretKey, SequencerKeyRecord, SequencerSigner, SuccessionError, TrustedKeys,
+    event_signing_hash, follow_successions, verify_export,
 };
 
 use crate::earlier_export::VersionedExportWriter;
@@ -54,11 +54,7 @@ fn an_export_verifies_under_the_successors_of_a_pinned_key() {
         let pinned = TrustedKeys { sequencer_keys: vec![key(pin).public()], ..TrustedKeys::default() };
         let file = export(&signers);
         assert_eq!(verify_export(&file[..], &pinned, |_| {}).is_ok(), following, "{signers:?}");
-        assert_eq!(
-            verify_lines(&file, &pinned, false).is_ok(),
-            exact,
-            "{signers:?}"
-        );
+        assert_eq!(verify_lines(&file, &pinned, false).is_ok(), exact, "{signers:?}");
     }
 }
 

@@ -25,7 +25,7 @@ const MATCHES: [MetricColumn; 3] = [
 const LOGS: [MetricColumn; 3] = [
     MetricColumn { name: "ratio to the endpoint", decimals: 2 },
     MetricColumn { name: "endpoint alone, logs/s", decimals: 0 },
-    MetricColumn { name: "on the line, logs/s", decimals: 0 },
+    MetricColumn { name: "in the event log, logs/s", decimals: 0 },
 ];
 const DELIVERIES: [MetricColumn; 3] = [
     MetricColumn { name: "deliveries/s", decimals: 0 },

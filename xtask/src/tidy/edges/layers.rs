@@ -32,7 +32,7 @@ const EVM: &str = "bowline-evm";
 const WASM: &str = "bowline-wasm";
 const WIRE: &str = "bowline-wire";
 const ACCUMULATE: &str = "bowline-accumulate";
-pub(super) const LINE: &str = "bowline-line";
+pub(super) const EVENT_LOG: &str = "bowline-event-log";
 const SCHEMAS: &str = "bowline-schemas";
 const CAUSATION: &str = "bowline-causation";
 const STORIES: &str = "bowline-stories";
@@ -91,27 +91,43 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule { name: WASM, layer: 1, may_use: &[VES] },
     CrateLayerRule { name: "bowline-wasm-oracle", layer: 1, may_use: &[WASM] },
     CrateLayerRule { name: ACCUMULATE, layer: 1, may_use: &[TYPES, WIRE, VES, RUNTIME] },
-    CrateLayerRule { name: LINE, layer: 2, may_use: &[TYPES, VES, TLOG, RUNTIME, STORE] },
+    CrateLayerRule { name: EVENT_LOG, layer: 2, may_use: &[TYPES, VES, TLOG, RUNTIME, STORE] },
     CrateLayerRule { name: WITNESS, layer: 2, may_use: &[TYPES, VES, TLOG, RUNTIME, DURABLE] },
     CrateLayerRule {
         name: CHECKPOINTS,
         layer: 3,
-        may_use: &[TYPES, WIRE, VES, TLOG, RUNTIME, STORE, PROJECTION, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            WIRE,
+            VES,
+            TLOG,
+            RUNTIME,
+            STORE,
+            PROJECTION,
+            HTTP,
+            EVENT_LOG,
+            SUBSYSTEM,
+            ROUTE_MACROS,
+        ],
     },
-    CrateLayerRule { name: CAUSATION, layer: 2, may_use: &[TYPES, RECORDS, VES, RUNTIME, STORE, LINE] },
+    CrateLayerRule { name: CAUSATION, layer: 2, may_use: &[TYPES, RECORDS, VES, RUNTIME, STORE, EVENT_LOG] },
     CrateLayerRule { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     CrateLayerRule { name: CLUSTER, layer: 2, may_use: &[TYPES, RUNTIME, DURABLE] },
-    CrateLayerRule { name: SUBSYSTEM, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, CAUSATION] },
+    CrateLayerRule {
+        name: SUBSYSTEM,
+        layer: 2,
+        may_use: &[TYPES, RUNTIME, STORE, HTTP, EVENT_LOG, CAUSATION],
+    },
     CrateLayerRule {
         name: ARCHIVE,
         layer: 2,
-        may_use: &[TYPES, RECORDS, RUNTIME, STORE, PROJECTION, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, RECORDS, RUNTIME, STORE, PROJECTION, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule { name: OUTBOUND, layer: 2, may_use: &[CAUSATION, RUNTIME, TYPES, WIRE] },
     CrateLayerRule {
         name: DELIVERIES,
         layer: 2,
-        may_use: &[OUTBOUND, TYPES, VES, RUNTIME, STORE, LINE, CAUSATION, SUBSYSTEM],
+        may_use: &[OUTBOUND, TYPES, VES, RUNTIME, STORE, EVENT_LOG, CAUSATION, SUBSYSTEM],
     },
     CrateLayerRule {
         name: AGENTS,
@@ -124,7 +140,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             DURABLE,
             HTTP,
             WASM,
-            LINE,
+            EVENT_LOG,
             CAUSATION,
             SUBSYSTEM,
             CLUSTER,
@@ -135,7 +151,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: ANCHOR,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: APPROVALS,
@@ -151,7 +167,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             STORE,
             PROJECTION,
             HTTP,
-            LINE,
+            EVENT_LOG,
             CAUSATION,
             SUBSYSTEM,
             DELIVERIES,
@@ -170,7 +186,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             PROJECTION,
             HTTP,
             EVM,
-            LINE,
+            EVENT_LOG,
             CAUSATION,
             SUBSYSTEM,
             ROUTE_MACROS,
@@ -179,12 +195,12 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: CASPER,
         layer: 3,
-        may_use: &[TYPES, WIRE, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, WIRE, VES, RUNTIME, STORE, PROJECTION, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: CENSUS,
         layer: 3,
-        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: CHAIN,
@@ -202,7 +218,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             HTTP,
             WASM,
             ACCUMULATE,
-            LINE,
+            EVENT_LOG,
             CAUSATION,
             SUBSYSTEM,
             ROUTE_MACROS,
@@ -211,17 +227,17 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: COORDINATOR,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, DURABLE, HTTP, LINE, SUBSYSTEM, CLUSTER, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, DURABLE, HTTP, EVENT_LOG, SUBSYSTEM, CLUSTER, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: ERASURE,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, SUBSYSTEM, ARCHIVE, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, CAUSATION, SUBSYSTEM, ARCHIVE, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: STORIES,
         layer: 3,
-        may_use: &[TYPES, VERIFY, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, VERIFY, VES, RUNTIME, STORE, HTTP, EVENT_LOG, CAUSATION, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: ACTIONS,
@@ -243,22 +259,33 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: INBOUND,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: CONSUMERS,
         layer: 3,
-        may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, RUNTIME, STORE, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: TRIGGERS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, SUBSYSTEM, DELIVERIES, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            VES,
+            RUNTIME,
+            STORE,
+            HTTP,
+            EVENT_LOG,
+            CAUSATION,
+            SUBSYSTEM,
+            DELIVERIES,
+            ROUTE_MACROS,
+        ],
     },
     CrateLayerRule {
         name: GATEWAY,
         layer: 4,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, CAUSATION, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, SCHEMAS, CAUSATION, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: NODE,
@@ -273,7 +300,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             DURABLE,
             HTTP,
             EVM,
-            LINE,
+            EVENT_LOG,
             CAUSATION,
             STORIES,
             SCHEMAS,
@@ -302,8 +329,8 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
         name: IMPORTER,
         layer: 6,
         may_use: &[
-            TYPES, FILES, VES, RUNTIME, STORE, HTTP, LINE, CAUSATION, SCHEMAS, WORKFLOW, APPROVALS, CASPER,
-            INDEXER, TRIGGERS, NODE,
+            TYPES, FILES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, CAUSATION, SCHEMAS, WORKFLOW, APPROVALS,
+            CASPER, INDEXER, TRIGGERS, NODE,
         ],
     },
     CrateLayerRule { name: CLIENT, layer: 6, may_use: &[TYPES, WIRE, VES] },
@@ -339,7 +366,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             IMPORTER,
             INBOUND,
             INDEXER,
-            LINE,
+            EVENT_LOG,
             NODE,
             RUNTIME,
             SCHEMAS,
@@ -370,7 +397,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             COORDINATOR,
             FILES,
             GATEWAY,
-            LINE,
+            EVENT_LOG,
             NODE,
             RUNTIME,
             STORE,
@@ -398,7 +425,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             FILES,
             GATEWAY,
             INDEXER,
-            LINE,
+            EVENT_LOG,
             NODE,
             RUNTIME,
             STORIES,
@@ -427,7 +454,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
             PROJECTION,
             EVM,
             WASM,
-            LINE,
+            EVENT_LOG,
             DELIVERIES,
             ANCHOR,
             APPROVALS,
@@ -442,11 +469,11 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: SIMULATION,
         layer: 6,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, LINE, SUBSYSTEM, DELIVERIES, GATEWAY, NODE],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, EVENT_LOG, SUBSYSTEM, DELIVERIES, GATEWAY, NODE],
     },
     CrateLayerRule { name: "xtask", layer: 6, may_use: &[] },
 ];
 
 /// Crates whose contracts must stay usable without a server and without a database.
-pub(super) const PURE_CRATES: [&str; 6] = [TYPES, VES, RECORDS, WORKFLOW, VERIFY, LINE];
+pub(super) const PURE_CRATES: [&str; 6] = [TYPES, VES, RECORDS, WORKFLOW, VERIFY, EVENT_LOG];
 pub(super) const FORBIDDEN_IN_PURE_CRATES: [&str; 2] = ["axum", "sqlx"];

@@ -1,6 +1,6 @@
 //! Tests the layer rules on workspaces generated from the table.
 
-use super::layers::{GATEWAY, LINE, NODE, RUNTIME, STORE};
+use super::layers::{EVENT_LOG, GATEWAY, NODE, RUNTIME, STORE};
 use super::*;
 
 fn krate(name: &str, dependencies: &[(&str, DependencyKind)]) -> WorkspaceCrate {
@@ -75,11 +75,11 @@ fn a_crate_without_a_row_and_a_row_without_a_crate_are_found() {
 #[test]
 fn third_party_crates_are_restricted_only_in_pure_crates() {
     let mut crates = clean_workspace();
-    let line = crates.iter_mut().find(|krate| krate.name == LINE).unwrap();
+    let line = crates.iter_mut().find(|krate| krate.name == EVENT_LOG).unwrap();
     line.dependencies.push(("axum".to_owned(), DependencyKind::Normal));
     assert_eq!(check_layers(&crates), []);
     let findings = check_pure(&crates);
     assert_eq!(findings.len(), 1);
     assert_eq!(findings[0].line, 2);
-    assert_eq!(findings[0].problem, "bowline-line must not depend on axum");
+    assert_eq!(findings[0].problem, "bowline-event-log must not depend on axum");
 }

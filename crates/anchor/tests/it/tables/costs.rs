@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bowline_anchor::tables::{AnchorFilter, AnchorSendChange};
 use bowline_conformance::events::at;
 use bowline_conformance::{FILLED_ROWS, TestDatabase, TestEngine};
-use bowline_store::{Lease, LineStore};
+use bowline_store::{EventLogStore, Lease};
 use bowline_types::StreamId;
 
 use super::given::{
@@ -49,7 +49,7 @@ pub(crate) async fn anchoring_reads_a_bounded_number_of_rows_despite_many_earlie
     database: Arc<TestDatabase>,
 ) {
     let (stream, lease) = stream_with_many_anchors(&database).await;
-    let round = move |store: Arc<dyn LineStore>| async move {
+    let round = move |store: Arc<dyn EventLogStore>| async move {
         let anchors = tables(&store);
         assert_eq!(anchors.anchor_target().await.unwrap(), Some(TARGET));
         assert_eq!(anchors.pending_streams(9).await.unwrap().len(), 1);
@@ -64,7 +64,7 @@ pub(crate) async fn anchoring_reads_a_bounded_number_of_rows_despite_many_earlie
         assert_eq!(anchors.sends_of(batch_id).await.unwrap().len(), 2);
     };
     database.assert_bounded_reads("a round", round).await;
-    let compare = move |store: Arc<dyn LineStore>| async move {
+    let compare = move |store: Arc<dyn EventLogStore>| async move {
         let anchors = tables(&store);
         let ends = anchors.latest_anchored_commitments(None, 9).await.unwrap();
         assert_eq!(ends[0].position, u64::from(FILLED_ROWS) + 1);

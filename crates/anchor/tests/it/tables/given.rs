@@ -10,7 +10,7 @@ use bowline_anchor::tables::{
     AnchorStore, AnchorStreamBlockage, AnchorTarget, AnchorTransaction, MinedTransactionInfo, ReportedAnchor,
 };
 use bowline_store::{
-    CommitmentInsertOutcome, CommitmentOrigin, FinalAnchorRecord, Lease, LineStore, StoreError,
+    CommitmentInsertOutcome, CommitmentOrigin, EventLogStore, FinalAnchorRecord, Lease, StoreError,
 };
 use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
@@ -24,17 +24,17 @@ pub(crate) const OTHER_TARGET: AnchorTarget =
     AnchorTarget { chain_id: 31_337, contract: EvmAddress::new([6; 20]) };
 
 /// Opens the anchor tables in the store's database.
-pub(crate) fn tables(store: &Arc<dyn LineStore>) -> Arc<dyn AnchorStore> {
+pub(crate) fn tables(store: &Arc<dyn EventLogStore>) -> Arc<dyn AnchorStore> {
     bowline_anchor::tables::open(&store.engine())
 }
 
-pub(crate) async fn lease(store: &Arc<dyn LineStore>, holder: u128) -> Lease {
+pub(crate) async fn lease(store: &Arc<dyn EventLogStore>, holder: u128) -> Lease {
     let ttl = Duration::from_secs(600);
     store.acquire_lease("anchors", Uuid::from_u128(holder), ttl, at(0)).await.unwrap().unwrap()
 }
 
 /// Opens a store, takes the lease and chooses the target.
-pub(crate) async fn open_with_lease(database: &TestDatabase) -> (Arc<dyn LineStore>, Lease) {
+pub(crate) async fn open_with_lease(database: &TestDatabase) -> (Arc<dyn EventLogStore>, Lease) {
     let store = database.open().await;
     let lease = lease(&store, 1).await;
     tables(&store).choose_anchor_target(&lease, TARGET, at(0)).await.unwrap();
@@ -43,7 +43,7 @@ pub(crate) async fn open_with_lease(database: &TestDatabase) -> (Arc<dyn LineSto
 
 /// Creates a new stream with one single-event commitment at each of the given times.
 pub(crate) async fn create_commitments(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     seconds: &[i64],
 ) -> (StreamId, Vec<BatchId>) {
     let stream = new_stream();
@@ -52,7 +52,7 @@ pub(crate) async fn create_commitments(
 
 /// Like `committed`, but for a given stream that has no events yet.
 pub(crate) async fn create_commitments_in(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     stream: StreamId,
     seconds: &[i64],
 ) -> Vec<BatchId> {
@@ -127,7 +127,7 @@ pub(crate) fn block(stream: StreamId, batch_id: BatchId) -> AnchorStreamBlockage
 
 /// Records a send and advances it to the anchored state.
 pub(crate) async fn record_anchored_send(
-    store: &Arc<dyn LineStore>,
+    store: &Arc<dyn EventLogStore>,
     lease: &Lease,
     send: AnchorSend,
     byte: u8,
@@ -138,7 +138,7 @@ pub(crate) async fn record_anchored_send(
     tables(store).change_send(lease, id, AnchorSendChange::Anchored, at(50)).await.unwrap();
 }
 
-pub(crate) async fn mark(store: &Arc<dyn LineStore>, id: BatchId) -> Option<FinalAnchorRecord> {
+pub(crate) async fn mark(store: &Arc<dyn EventLogStore>, id: BatchId) -> Option<FinalAnchorRecord> {
     store.commitment(id).await.unwrap().unwrap().anchor
 }
 
@@ -153,22 +153,22 @@ pub(crate) fn expected_mark(byte: u8) -> FinalAnchorRecord {
     }
 }
 
-pub(crate) async fn pending_of(store: &Arc<dyn LineStore>, stream: StreamId) -> Vec<BatchId> {
+pub(crate) async fn pending_of(store: &Arc<dyn EventLogStore>, stream: StreamId) -> Vec<BatchId> {
     let found = tables(store).pending_commitments_of(stream, 10_000).await.unwrap();
     found.into_iter().map(|record| record.commitment.batch_id).collect()
 }
 
-pub(crate) async fn pending(store: &Arc<dyn LineStore>) -> Vec<BatchId> {
+pub(crate) async fn pending(store: &Arc<dyn EventLogStore>) -> Vec<BatchId> {
     let (found, count) = tables(store).pending(bowline_http::ReadScope::default(), 10_000).await.unwrap();
     assert_eq!(found.len() as u64, count);
     found.into_iter().map(|record| record.commitment.batch_id).collect()
 }
 
-pub(crate) async fn rows(store: &Arc<dyn LineStore>, stream: StreamId) -> Vec<AnchorRow> {
+pub(crate) async fn rows(store: &Arc<dyn EventLogStore>, stream: StreamId) -> Vec<AnchorRow> {
     tables(store).anchor_rows(AnchorFilter { stream, after: 0, limit: 10_000 }).await.unwrap()
 }
 
-pub(crate) async fn counts(store: &Arc<dyn LineStore>) -> (u64, u64, u64) {
+pub(crate) async fn counts(store: &Arc<dyn EventLogStore>) -> (u64, u64, u64) {
     let AnchorBacklog { pending, in_flight: under_way, anchored, .. } =
         tables(store).anchor_backlog().await.unwrap();
     (pending, under_way, anchored)

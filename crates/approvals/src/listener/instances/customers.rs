@@ -46,7 +46,7 @@ async fn assign(
     let AssignmentRequest { user_id: Some(customer_id), role: None } = assignment else {
         return super::assign(State(service), caller, access, PathParams(id), JsonBody(assignment)).await;
     };
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let instance = Box::pin(service.assign_customer(&caller, id, customer_id)).await?;
     Ok(success_response(Approval::detailed(&caller, instance)))
 }
@@ -64,7 +64,7 @@ async fn confirm(
     if_match: IfMatch,
     JsonBody(StepReasonBody { comment, version }): JsonBody<StepReasonBody>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let reason = StepReasonBody { comment, version: if_match.or(version)? };
     Box::pin(respond(&service, &caller, id, reason, &[Intent::Submit])).await
 }
@@ -82,7 +82,7 @@ async fn reject(
     if_match: IfMatch,
     JsonBody(StepReasonBody { comment, version }): JsonBody<StepReasonBody>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let reason = StepReasonBody { comment, version: if_match.or(version)? };
     Box::pin(respond(&service, &caller, id, reason, &[Intent::Reject, Intent::Cancel])).await
 }

@@ -55,7 +55,7 @@ async fn cancel(
     if_match: IfMatch,
     RawBody(body): RawBody,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let CancellationRequest { reason, version } =
         if body.trim_ascii().is_empty() { CancellationRequest::default() } else { parse_json(&body)? };
     let version = if_match.or(version)?;
@@ -127,7 +127,7 @@ async fn reassign(
     if_match: IfMatch,
     JsonBody(ReassignmentRequest { user_ids, reason, rule, version }): JsonBody<ReassignmentRequest>,
 ) -> ApprovalApiResult<Approval> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
     let mut approvers = Vec::new();
     // One more than the limit is enough for the service to reject the list.

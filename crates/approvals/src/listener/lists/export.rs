@@ -102,7 +102,7 @@ async fn export(
     budget: ResponseBudget,
     QueryStringParams(query): QueryStringParams<ExportQuery>,
 ) -> Result<impl IntoResponse, ApprovalApiError> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     budget.reserve(FILE_BYTES_MAX).await?;
     let ExportQuery { delimiter, decimal, blocked, .. } = query;
     let query = ApprovalListParams {

@@ -37,6 +37,6 @@ async fn rebuild(
     access: AccessControl,
     JsonBody(step): JsonBody<RebuildStepRequest>,
 ) -> ApprovalApiResult<RebuildProgress> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     Ok(success_response(service.rebuild(&caller, step.cursor.unwrap_or_default()).await?))
 }

@@ -42,7 +42,7 @@ async fn import(
     QueryStringParams(PeopleImportQuery { dry_run, invite }): QueryStringParams<PeopleImportQuery>,
     RawBody(file): RawBody,
 ) -> ApprovalApiResult<PeopleImportReport> {
-    let _turn = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
+    let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     let options = ImportOptions { is_dry_run: dry_run, invites: invite };
     Ok(success_response(service.import_people_with(&caller, file.to_vec(), options).await?))
 }

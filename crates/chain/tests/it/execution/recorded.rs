@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bowline_chain::block_log::Genesis;
 use bowline_chain::execution::{BlockContext, BlockExecutionMode, ChainExecutor};
-use bowline_chain::line::Genesis;
 use bowline_chain::{Block, BlockLogPosition, ChainStateStore, StateSettings, receipts_root};
 use bowline_wasm::GasSchedule;
 

@@ -97,16 +97,20 @@ impl FaultTestWorkload {
             team.until_idle(&ledger).await;
             // A message that was in flight during two crashes becomes a dead letter, which an operator must
             // replay.
-            for letter in team.api.get(&format!("/api/v1/agent-dead-letters?agent={ledger}")).await.json()["data"]
-                .as_array()
-                .unwrap()
+            for letter in
+                team.api.get(&format!("/api/v1/agent-dead-letters?agent={ledger}")).await.json()["data"]
+                    .as_array()
+                    .unwrap()
             {
                 assert_eq!(
                     letter["problem"], "the process terminated twice while handling this message",
                     "{letter}"
                 );
-                team.post_change("agent-dead-letters/retry", json!({ "message_ids": [letter["message_id"]] }))
-                    .await;
+                team.post_change(
+                    "agent-dead-letters/retry",
+                    json!({ "message_ids": [letter["message_id"]] }),
+                )
+                .await;
                 team.until_idle(&ledger).await;
             }
             println!("{ledger}: {} messages acknowledged", acknowledged / MESSAGE_WEIGHT);

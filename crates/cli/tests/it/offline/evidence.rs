@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use bowline_types::{AgentId, BatchId, EventId, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{
-    ExportedKey, AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportWriter, Hash, Receipt,
+    AgentPublicKey, Commitment, Draft, Envelope, ExportHeader, ExportWriter, ExportedKey, Hash, Receipt,
     SecretKey, SequencerKeyRecord, SequencerSigner, Tree, event_signing_hash, leaf_hash, sign_envelope,
 };
 use serde_json::{Value, json};
@@ -111,7 +111,14 @@ impl OfflineEvidenceFiles {
         };
         let file = File::create(evidence.path("export.ndjson")).unwrap();
         let mut writer = ExportWriter::new(file, &header, &[], None).unwrap();
-        writer.agent_key(&ExportedKey { agent_id, agent_key_id: 1, public_key: agent.public(), ml_dsa_65_public_key: None }).unwrap();
+        writer
+            .agent_key(&ExportedKey {
+                agent_id,
+                agent_key_id: 1,
+                public_key: agent.public(),
+                ml_dsa_65_public_key: None,
+            })
+            .unwrap();
         for (envelope, receipt) in &events {
             writer.event(envelope, receipt, None).unwrap();
         }

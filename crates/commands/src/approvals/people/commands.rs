@@ -38,7 +38,6 @@ pub(in crate::approvals) enum Command {
     Delegate(DelegationArgs),
 }
 
-
 #[derive(Debug, Args)]
 pub(in crate::approvals) struct NewPersonArgs {
     /// The name to sign in with

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_client::{Call, Client};
-use bowline_line::checks::{
+use bowline_event_log::checks::{
     BackupFacts, ClockOffset, EventLogFacts, HealthCheckMetrics, HealthProbeFailure, HealthProbeResponse,
     NodeFacts,
 };

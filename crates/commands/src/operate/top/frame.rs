@@ -2,7 +2,7 @@
 //!
 //! The least urgent lines come last, and are dropped if the frame does not fit.
 
-use bowline_line::checks::{HealthCheckMetrics, NodeFacts, StreamsFacts};
+use bowline_event_log::checks::{HealthCheckMetrics, NodeFacts, StreamsFacts};
 use bowline_runtime::{BreakerState, HistogramSnapshot};
 use bowline_terminal::columns::truncate;
 use bowline_terminal::output::{LINE_CHARS_MAX, pluralize, sanitize};

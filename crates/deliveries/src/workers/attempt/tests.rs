@@ -4,7 +4,7 @@
 
 use bowline_outbound::owner::OwnerKind;
 use bowline_runtime::{Clock, ManualClock, async_trait};
-use bowline_store::{DatabaseSchema, LineStore, SqliteConfig, SqliteStore};
+use bowline_store::{DatabaseSchema, EventLogStore, SqliteConfig, SqliteStore};
 use bowline_types::{StoreId, StreamId};
 use uuid::Uuid;
 
@@ -93,7 +93,7 @@ async fn job_with_lost_claim_consumes_no_breaker_probe() {
     let folder = tempfile::tempdir().unwrap();
     let schema = DatabaseSchema::with(&[tables::MIGRATIONS]);
     let config = SqliteConfig { schema, ..SqliteConfig::new(folder.path().join("bowline.db")) };
-    let store: Arc<dyn LineStore> = Arc::new(SqliteStore::open(config).await.unwrap().0);
+    let store: Arc<dyn EventLogStore> = Arc::new(SqliteStore::open(config).await.unwrap().0);
     let jobs = tables::open(&store.engine());
     let now = Timestamp::from_micros(1_000_000_000);
     let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(now));

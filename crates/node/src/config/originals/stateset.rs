@@ -3,8 +3,8 @@
 //! The table lists what its server reads, and what its manual and deployment files name. Its load tests and clients have variables
 //! of their own, which a node does not read.
 
+use bowline_event_log::SecurityProfile;
 use bowline_http::AuthMode;
-use bowline_line::SecurityProfile;
 
 use super::table::{
     ReplacedProduct, VariableRuleInput, VariableRuleResult, honoured, ignored, native, parse_flag, rejected,

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use bowline_line::SecurityProfile;
+use bowline_event_log::SecurityProfile;
 
 use super::*;
 

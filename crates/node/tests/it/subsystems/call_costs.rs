@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bowline_conformance::{FILLED_ROWS, TestDatabase, TestEngine};
 use bowline_store::sql::{single_row, sql};
-use bowline_store::{LineStore, PostgresStore};
+use bowline_store::{EventLogStore, PostgresStore};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -52,7 +52,7 @@ fn request(key: u32) -> Value {
     json!({ "idempotency_key": key.to_string(), "arguments": { "amount": 500 } })
 }
 
-async fn query_number(store: &dyn LineStore, query: &'static str) -> u64 {
+async fn query_number(store: &dyn EventLogStore, query: &'static str) -> u64 {
     single_row(sql(query).read(&store.engine()).await.unwrap()).unwrap().get("number").unwrap()
 }
 

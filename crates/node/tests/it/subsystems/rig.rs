@@ -14,7 +14,7 @@ use bowline_node::{
     Config, DataFolder, NetworkOverrides, NodeCore, NodeCoreResources, subsystems_with_network,
 };
 use bowline_runtime::{ShutdownSignal, SystemClock};
-use bowline_store::LineStore;
+use bowline_store::EventLogStore;
 use bowline_types::{Secret, StreamId, TenantId};
 use bowline_ves::{Draft, Envelope, sign_envelope};
 use futures_util::FutureExt as _;
@@ -31,7 +31,7 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A running node.
 pub(crate) struct InProcessTestNode {
-    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) store: Arc<dyn EventLogStore>,
     /// The stream that [`Self::append`] writes to. Its tenant is the organization.
     pub(crate) stream: StreamId,
     /// The organization's administrator.
@@ -91,7 +91,7 @@ impl InProcessTestNode {
     }
 
     /// Like [`Self::start_with`], for an open store with the tables of [`bowline_node::schema`].
-    pub(crate) async fn start_on(store: Arc<dyn LineStore>, adjust: impl FnOnce(&mut Config)) -> Self {
+    pub(crate) async fn start_on(store: Arc<dyn EventLogStore>, adjust: impl FnOnce(&mut Config)) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mut config = Box::new(test_config(&data));
         adjust(&mut config);

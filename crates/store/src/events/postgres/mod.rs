@@ -21,7 +21,7 @@ use crate::events::records::{
 use crate::events::sequencing::BatchOrigin;
 use crate::metrics::record_append;
 use crate::postgres::PostgresStore;
-use crate::{ChangeKind, EventStore, LineStore as _, StoreError, archive};
+use crate::{ChangeKind, EventLogStore as _, EventStore, StoreError, archive};
 
 #[async_trait]
 impl EventStore for PostgresStore {

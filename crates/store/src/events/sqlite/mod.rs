@@ -23,7 +23,7 @@ use crate::events::records::{
 };
 use crate::events::sequencing::BatchOrigin;
 use crate::sqlite::SqliteStore;
-use crate::{EventStore, LineStore as _, StoreError, archive, metrics};
+use crate::{EventLogStore as _, EventStore, StoreError, archive, metrics};
 
 #[async_trait]
 impl EventStore for SqliteStore {
