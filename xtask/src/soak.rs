@@ -51,6 +51,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
     binary: Option<PathBuf>,
 
+    /// Start the containers' upgrades from this binary, which must have the same storage level
+    #[arg(long, value_name = "FILE", conflicts_with = "fuzz")]
+    previous: Option<PathBuf>,
+
     /// Run only the experiments whose name contains this
     #[arg(long, value_name = "TEXT", conflicts_with = "fuzz")]
     filter: Option<String>,

@@ -1,6 +1,6 @@
 //! The response bodies of the agent routes, for clients to deserialize.
 //!
-//! A field that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 pub use crate::deployments::DeploymentCheck;
 pub use crate::model::deployment::{CandidateTotals, Deployment, DeploymentState};

@@ -1,6 +1,6 @@
 //! The response bodies of the anchor routes, for clients to deserialize.
 //!
-//! A field that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 pub use crate::routes::anchor_requests::{AnchorResponse, AnchorVerificationResponse};
 pub use crate::routes::operate::{AnchorContract, UnblockedStreams};

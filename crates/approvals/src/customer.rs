@@ -3,7 +3,7 @@
 //!
 //! It works with every workflow, because the customer takes the requester's own step and signs it on the
 //! requester's behalf. The customer is recorded as an ordinary assignee whose name has the suffix
-//! [`CUSTOMER_NAME_SUFFIX`], so every released verifier can replay and show these events.
+//! [`CUSTOMER_NAME_SUFFIX`], so the verifier needs no special rule for these events.
 
 use std::collections::BTreeSet;
 

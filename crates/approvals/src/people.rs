@@ -70,7 +70,7 @@ pub(crate) struct Person {
     /// The encrypted signing key, or `None` if only the person has it.
     pub(crate) sealed_key: Option<String>,
     pub(crate) delegate: Option<Delegate>,
-    /// A delegation with a start date. It is stored separately because earlier releases would apply it immediately.
+    /// A delegation with a start date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) scheduled_delegate: Option<Delegate>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -107,8 +107,7 @@ impl Person {
         wallet_key(&self.login).is_ok()
     }
 
-    /// A digest of the fields that administrators edit. It is computed rather than stored, so it also
-    /// reflects changes made by nodes of earlier releases. Its 48 bits fit in a JavaScript number.
+    /// A digest of the fields that administrators edit. Its 48 bits fit in a JavaScript number.
     pub(crate) fn version(&self) -> u64 {
         let profile = (&self.name, &self.roles, self.is_active, self.manager_id, &self.department);
         let hash = self.email.as_ref().map_or_else(|| hash_of(&profile), |email| hash_of(&(profile, email)));

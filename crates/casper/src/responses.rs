@@ -1,6 +1,6 @@
 //! The response bodies of the sidecar's status and prune routes, for clients to deserialize.
 //!
-//! A member that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 pub use crate::backfilled::BackfilledBlockRanges;
 pub use crate::handle::CasperNodeStatus;

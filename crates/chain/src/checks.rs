@@ -26,8 +26,6 @@ pub(crate) struct ChainHealthFacts {
     mempool: ChainPoolFacts,
     execution: ChainExecutionFacts,
     bridge: ChainBridgeFacts,
-    /// Older nodes report neither this nor `file_problems`.
-    #[serde(default)]
     overdue: OverdueChainWork,
     file_problems: Option<Vec<String>>,
     finality: Option<FinalityStatus>,

@@ -1,6 +1,6 @@
 //! The response bodies of the chain's routes and JSON-RPC methods, for clients to deserialize.
 //!
-//! A field that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +90,7 @@ pub struct GetTransactionResponse {
     pub data: String,
     /// `pending` or `included`.
     pub status: String,
-    /// Whether its block is final; absent in earlier releases.
+    /// Whether its block is final.
     #[serde(rename = "final")]
     pub is_final: Option<bool>,
     /// Its block.

@@ -28,7 +28,7 @@ pub(crate) const SERVICE: &str = "line-copies";
 const DATABASES_FOLDER: &str = "lines";
 /// The file that names the member whose database is the backup's main database.
 const ORIGIN_FILE: &str = "origin";
-/// Names the member that held the event log. Earlier releases ignore and then delete this file.
+/// Names the member that held the event log.
 const HOLDER_FILE: &str = "lines/holder";
 const CHUNK_BYTES: usize = 4 << 20;
 const COPIES_MAX: usize = 4;
@@ -88,8 +88,7 @@ impl PeerCallHandler for DatabaseCopyRegistry {
 }
 
 impl CoordinatorMember {
-    /// Pins the point in time at which the peers' databases are copied, and returns their tickets. Peers
-    /// running earlier releases return no ticket.
+    /// Pins the point in time at which the peers' databases are copied, and returns their tickets.
     pub(crate) async fn begin_database_copies(&self) -> HashMap<String, Uuid> {
         let mut peers = self.cluster.peers();
         peers.retain(|node| self.unshared_store().is_some() && self.cluster.is_reachable(node));

@@ -78,7 +78,7 @@ pub struct ClusterStatusReport {
 pub struct EventLogStatus {
     /// The members that serve one.
     pub holders: Vec<String>,
-    /// The members that have not reported, such as those of an earlier release.
+    /// The members that have not reported.
     pub unreported: Vec<String>,
     /// Whether an operator has confirmed that the members' logs are separate.
     pub is_separate: bool,
@@ -133,7 +133,7 @@ pub struct MemberStatus {
     pub certificate_expires_at: Option<Timestamp>,
     /// Why it needs a rebuild.
     pub damage: Option<String>,
-    /// Whether it is alive and in the majority, and can use its disk and its database. Absent in responses of version 0.4.0.
+    /// Whether it is alive and in the majority, and can use its disk and its database.
     pub is_ready: Option<bool>,
     /// Why it cannot use its database.
     pub database_problem: Option<String>,

@@ -38,7 +38,7 @@ fn registry_key(node: &str) -> String {
 }
 
 impl CoordinatorMember {
-    /// Members of earlier releases record nothing, and count as ready.
+    /// A member that has recorded nothing counts as ready.
     pub(crate) fn database_report(&self, node: &str) -> Result<MemberDatabaseHealth> {
         Ok(self.read_registry(&registry_key(node))?.0.unwrap_or_default())
     }

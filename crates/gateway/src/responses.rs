@@ -1,6 +1,6 @@
 //! The response bodies of the gateway's routes, for clients to deserialize.
 //!
-//! A member that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 pub use bowline_http::schemas::Commitment as CommitmentResponse;
 pub use bowline_http::{QuotaDemand, WriteCheck};

@@ -1,6 +1,6 @@
 //! The keys that a source shares with its sender: the current one and, during a rotation, the previous one.
 //!
-//! Both are encrypted as one value. Without a previous key that value is the bare key, which earlier releases read.
+//! Both are encrypted as one value. Without a previous key that value is the bare key.
 
 use bowline_types::Timestamp;
 

@@ -1,6 +1,6 @@
 //! Finds the signed definition under which a call was accepted.
 //!
-//! Calls that had to remain readable by version 0.4.0 nodes have no definition.
+//! A call of an action that was stored before changes were signed has no definition.
 
 use bowline_causation::call::Requested;
 use bowline_causation::{CausationJournal, names};

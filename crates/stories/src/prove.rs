@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bowline_causation::{Link, names, restores};
+use bowline_causation::{names, restores};
 use bowline_event_log::{
     CheckpointKind, CommitError, CommitRange, CommittedEventProof, ErasureProof, ErasureRecords,
     EventLogHandle, ProveError,

@@ -48,10 +48,10 @@ struct BundleQuery {
 #[schema(as = Story)]
 #[non_exhaustive]
 pub struct StoryView {
-    /// The ID of the first event. Earlier releases omit it.
+    /// The ID of the first event.
     #[schema(value_type = String, format = "uuid", required = false)]
     pub id: Option<EventId>,
-    /// The status of the whole story, including other branches. Earlier releases omit it.
+    /// The status of the whole story, including other branches.
     #[schema(value_type = StoryStatus, required = false)]
     pub status: Option<StoryStatus>,
     /// Up to 20 problems of the whole story.

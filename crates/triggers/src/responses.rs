@@ -1,6 +1,6 @@
 //! The response bodies of the trigger, endpoint, delivery and queue routes, for clients to deserialize.
 //!
-//! A member that an earlier release does not send needs a serde default.
+//! A member that is added within a storage level needs a serde default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};

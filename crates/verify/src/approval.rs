@@ -14,7 +14,6 @@ pub(crate) mod signer;
 
 use std::collections::BTreeMap;
 
-use bowline_records::names;
 use bowline_types::{AgentId, BatchId, EventId, EvmHash, TenantId, Timestamp};
 use bowline_ves::{
     AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, NewerFormat, Receipt, canonicalize,

@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use crate::folder::{Error, WitnessFolder, WitnessTransaction};
 
-/// The schema of the table of monitored streams. Earlier releases ignore this table, so it needs no new
-/// folder format version.
+/// The schema of the table of monitored streams. It is created on demand, so it needs no new folder format
+/// version.
 pub(crate) const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS monitored_streams (
     origin TEXT, stream TEXT, checked_at INTEGER, problem TEXT, PRIMARY KEY (origin, stream)
 ) STRICT";

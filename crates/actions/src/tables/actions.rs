@@ -16,7 +16,6 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::access::{ActionAccessRecord, GrantedActionAccess};
-use crate::approval_rule;
 use crate::definition::NamedActionDefinition;
 
 pub(crate) const CHANGES: ChangeKind = ChangeKind::new("named_actions");
@@ -30,9 +29,8 @@ pub(crate) struct StoredAction {
     pub(crate) version_id: Uuid,
     pub(crate) hash: Hash,
     pub(crate) definition: NamedActionDefinition,
-    /// The latest change. Absent if the action was stored while nodes of version 0.4.0 could still be
-    /// running. In that case, neither the definition event nor the prepared requests of its calls are
-    /// recorded.
+    /// The latest change. Absent in an action that was stored before changes were signed. In that case,
+    /// neither the definition event nor the prepared requests of its calls are recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) change: Option<Change>,
     #[serde(skip)]

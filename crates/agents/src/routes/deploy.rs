@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forwarding::node_unavailable;
-use super::node_request::{NodeRequest, SerializedResponse, render};
+use super::node_request::{NodeRequest, SerializedResponse};
 use super::{AgentRoutes, HostedAgentState, run_to_completion, spawn_blocking_read, wait_max};
 use crate::deployments::{DeployRequest, DeploymentCheck};
 use crate::host::HostError;

@@ -56,7 +56,7 @@ pub(super) fn encode_change(change: &StoreChange) -> serde_json::Result<Vec<u8>>
         StoreChange::State { state: Some(state), .. } => seal_bytes(state),
         StoreChange::Timer(timer) => seal_record(16, |out| {
             out.extend_from_slice(&timer.due_at.micros().to_le_bytes());
-            // Earlier releases ignore the bytes after the fields that they know.
+            // Stored records may end here.
             out.push(u8::from(timer.slot.is_some()));
             out.extend(timer.slot.into_iter().flat_map(u16::to_le_bytes));
             if let Some((event_id, hash)) = timer.causal_root {

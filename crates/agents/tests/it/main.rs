@@ -19,7 +19,7 @@ mod timers;
 // Tests that write to the event log run on both database engines. Agents have no tables of their own there.
 bowline_conformance::conformance! {
     bowline_store::DatabaseSchema::default();
-    line {
+    event_log {
         agent_events_are_logged_once_and_in_order,
     }
 }

@@ -97,7 +97,6 @@ pub struct Approval {
     pub require_version: bool,
     /// The SHA-256 of the data's canonical JSON, which each decision signs.
     #[schema(value_type = String, required = true)]
-    #[serde(default = "unknown_hash")]
     data_hash: Hash,
     /// People whom an administrator named as approvers in this state.
     #[serde(default)]
@@ -149,11 +148,6 @@ pub struct PendingVote {
     pub by: String,
     /// The number of the vote's event, used to withdraw it.
     pub number: u64,
-}
-
-/// The default for `dataHash`, which earlier releases do not send.
-fn unknown_hash() -> Hash {
-    Hash::ZERO
 }
 
 impl Approval {

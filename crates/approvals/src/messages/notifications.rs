@@ -1,7 +1,6 @@
 //! Decides who is notified of an event, and with what text. This module does no I/O.
 //!
-//! Notifications are stored, and nodes of earlier releases read them. They therefore use only topics that
-//! have already been released, and new fields have defaults.
+//! Notifications are stored, so new fields need defaults.
 
 use std::collections::BTreeSet;
 

@@ -89,8 +89,7 @@ pub(super) struct BridgeProgress {
     pub(super) spending: DailyCreditSpending,
     #[serde(default)]
     pub(super) signatures: SignatureCursor,
-    /// Whether this file's records have been imported into the database. An earlier release drops this field when it
-    /// writes, so the records that it adds are imported too.
+    /// Whether this file's records have been imported into the database.
     #[serde(default)]
     pub(super) is_imported: bool,
 }

@@ -10,8 +10,8 @@ use super::row::OutboxRowKind;
 /// Timestamps per term. All nodes must agree on this number.
 const TERM_SPAN: u64 = 1 << 20;
 
-/// How far a takeover's timestamp is ahead of the clock, in microseconds. Earlier releases use the clock as their
-/// timestamp, so this margin invalidates their signatures too.
+/// How far a takeover's timestamp is ahead of the clock, in microseconds. Signatures that an earlier release
+/// left pending have the clock as their timestamp, so this margin invalidates them too.
 const CLOCK_DIFFERENCE_MAX: u64 = 60_000_000;
 
 /// The signing state of one term.

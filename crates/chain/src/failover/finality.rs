@@ -220,7 +220,7 @@ impl SharedChainState {
                 match peer.acknowledge(&own).await {
                     Ok(others) => others.into_iter().for_each(|other| self.receive_acknowledgement(other)),
                     Err(error) => {
-                        // The status reports unreachable peers, and older releases do not have this route.
+                        // The status reports unreachable peers.
                         tracing::debug!(component = "chain", peer = peer.url(), %error, "Acknowledgement failed");
                         sleep(REPEAT_INTERVAL).await;
                         continue;

@@ -40,7 +40,7 @@ pub(crate) struct ChainHeadReport {
     pub(crate) first: Height,
     /// The heights of its snapshots, in ascending order.
     pub(crate) snapshots: Vec<Height>,
-    /// Its host's time; older releases do not report it.
+    /// Its host's time.
     pub(crate) time: Option<bowline_types::Timestamp>,
     /// Whether it has stored blocks after `header` that it has yet to execute.
     #[serde(default)]

@@ -33,7 +33,7 @@ bowline_conformance::conformance! {
         an_unknown_rules_version_stops_the_node_and_asks_for_an_upgrade,
         an_existing_chain_keeps_its_memory_limit,
     }
-    line {
+    block_log {
         a_block_of_several_mebibytes_reads_back_whole,
         new_branch_replaces_and_retracts_blocks,
         handover_fences_off_stale_writers,

@@ -279,7 +279,7 @@ on_both! {
         followers_wait_at_a_damaged_event,
         damaged_trigger_state_is_not_treated_as_empty,
     }
-    line {
+    event_log {
         ingested_events_are_read_committed_proven_and_exported,
     }
     exactly_once {

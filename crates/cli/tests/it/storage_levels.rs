@@ -25,14 +25,12 @@ use crate::site::TestEnvironment;
 on_both! {
     storage_levels {
         the_level_is_raised_only_with_a_backup,
-    }
-}
-
-tests! { Sqlite:
-    storage_levels {
+    };
+    Sqlite: storage_levels {
         a_member_is_not_upgraded_while_an_old_member_runs,
     }
 }
+
 
 mod external {
     tests! { Postgres:

@@ -159,8 +159,7 @@ pub struct StoreProbeFacts {
     pub engine: EngineKind,
     /// Whether the store responded.
     pub reachable: bool,
-    /// Whether the store accepts writes. Older nodes omit this field.
-    #[serde(default)]
+    /// Whether the store accepts writes.
     pub writable: bool,
     /// Milliseconds until the store responded or the probe gave up.
     pub response_time_ms: u64,

@@ -22,7 +22,7 @@ fn every_referenced_schema_is_defined() {
 }
 
 /// The gateway's own paths, which a node built without subsystems serves.
-const GATEWAY_PATHS: [&str; 68] = [
+const GATEWAY_PATHS: [&str; 67] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",

@@ -4,7 +4,7 @@ use bowline_gateway::ApiSurface;
 
 use crate::gateway::TestGateway;
 
-const HEALTH_PATHS: [&str; 7] =
+const HEALTH_PATHS: [&str; 6] =
     ["/health", "/api/v1/health", "/health/counters", "/ready", "/status", "/metrics"];
 
 #[tokio::test]

@@ -129,7 +129,7 @@ impl Node {
         }
         let line = assembly.line().clone();
         let columns = assembly.sealed_columns();
-        let rotator = Box::pin(NodeKeyRotator::start(keyring, line, columns, &config)).await?;
+        let rotator = Box::pin(NodeKeyRotator::start(keyring, line, columns)).await?;
         surface.subsystems.key_rotator = Some(Arc::clone(&rotator) as _);
         let schedule = crate::backup::BackupSchedule::new(&config, backups.clone(), assembly.line());
         surface.subsystems.backups = backups.map(|backups| Arc::new(backups) as _);

@@ -20,7 +20,6 @@ use tokio::sync::Mutex;
 
 use super::Error;
 use super::keyring::{KeyLineage, NodeKeyring};
-use crate::config::Config;
 
 /// The maximum number of rotations of each kind per store. It keeps `rotated.key` within a backup's size
 /// limit for key files.
@@ -53,7 +52,6 @@ impl NodeKeyRotator {
         keyring: NodeKeyring,
         line: bowline_event_log::EventLogHandle,
         columns: Vec<SealedColumn>,
-        config: &Config,
     ) -> Result<Arc<Self>, Error> {
         let rotator = Arc::new(Self {
             mismatches: keyring.mismatches.clone(),

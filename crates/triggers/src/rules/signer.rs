@@ -10,7 +10,7 @@ use super::node::{ComparisonOperator, ConditionNode, ExpectedValue, FieldCompari
 use super::warnings::values;
 use super::{LINE, compile_conditions};
 use crate::ConditionInput;
-use crate::tables::{ConditionRecord, TriggerRecord};
+use crate::tables::ConditionRecord;
 
 /// The condition's type.
 pub(crate) const SIGNED_BY: &str = "signed_by";

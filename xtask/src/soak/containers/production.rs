@@ -178,7 +178,7 @@ impl ProductionDeployment {
 /// Writes the manual's `.env` for a balancer on the host, and moves the members to the database's network.
 fn write_settings(shell: &OperatorShell) -> Result<()> {
     let secret = || shell.run("od -An -tx1 -N32 /dev/urandom | tr -d ' \\n'");
-    // The previous release requires an allowlist. This one matches no client.
+    // This allowlist matches no client.
     let variables = format!(
         "DATABASE_URL=postgres://postgres:soak@database/bowline\nBOWLINE_SECRETS_KEY={}\nBOOTSTRAP_ADMIN_API_KEY={}\n\
          TRUST_PROXY_HEADERS=true\nTRUST_PROXY_ALLOWLIST=198.51.100.1\n",

@@ -1,7 +1,6 @@
 //! Operations on the bridge's file that support sharing its records through PostgreSQL.
 //!
-//! The file keeps all of its own records, so an earlier release can still use it. This module does not access the
-//! database.
+//! The file keeps all of its own records. This module does not access the database.
 
 use std::ops::Bound;
 
