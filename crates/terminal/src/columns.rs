@@ -99,7 +99,8 @@ fn narrow(columns: &mut Vec<TableColumn>, chars_max: usize) -> Option<usize> {
     for (column, width) in columns.iter_mut().zip(&widths) {
         column.fit(*width);
     }
-    widths.pop().filter(|_| columns.last().is_some_and(|column| column.kind == ColumnKind::Sentences))
+    let has_sentences = columns.last().is_some_and(|column| column.kind == ColumnKind::Sentences);
+    if has_sentences { widths.pop() } else { None }
 }
 
 /// Chooses the column to drop: a time, else a hash, else the last one. The row's own ID is never dropped.

@@ -70,7 +70,7 @@ fn check_compatibility(path: &str, sql: &str) -> Option<TidyFinding> {
         let fault = format!(
             "the name does not end in `_min_{LEVEL_SCHEMA}`, so other builds of this level would stop"
         );
-        return Some(TidyFinding::new(path, 1, fault, &format!("make it compatible and rename it, {raise}")));
+        return Some(TidyFinding::new(path, 1, fault, format!("make it compatible and rename it, {raise}")));
     }
     let code = sql.lines().filter_map(|line| line.split("--").next());
     let words = format!(" {} ", code.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" "))
@@ -79,7 +79,7 @@ fn check_compatibility(path: &str, sql: &str) -> Option<TidyFinding> {
         .iter()
         .find(|statement| words.to_uppercase().contains(&format!(" {statement} ")))?;
     let fault = format!("`{statement}` can break other builds of this level");
-    Some(TidyFinding::new(path, 1, fault, &format!("only add to the schema, {raise}")))
+    Some(TidyFinding::new(path, 1, fault, format!("only add to the schema, {raise}")))
 }
 
 #[cfg(test)]

@@ -31,7 +31,6 @@ on_both! {
     }
 }
 
-
 mod external {
     tests! { Postgres:
         storage_levels {

@@ -44,10 +44,9 @@ impl<'v> BrowserSessionCookie<'v> {
         let token = headers.get(TOKEN_HEADER)?.to_str().ok()?;
         // HTTP/2 may send each cookie in a separate header.
         let texts = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-        let mut cookies = texts.flat_map(Cookie::split_parse).flatten().filter_map(|cookie| {
-            cookie.value_raw().filter(|_| cookie.name().strip_prefix(NAME_PREFIX) == Some(token)).map(Self)
-        });
-        cookies.find(|cookie| cookie.csrf_token() == token)
+        let cookies = texts.flat_map(Cookie::split_parse).flatten();
+        let named = cookies.filter(|cookie| cookie.name().strip_prefix(NAME_PREFIX) == Some(token));
+        named.filter_map(|cookie| cookie.value_raw().map(Self)).find(|cookie| cookie.csrf_token() == token)
     }
 
     /// The raw cookie value.
