@@ -41,11 +41,11 @@ impl VersionedExportWriter {
             content = content.replacen(",\"key_successions\":[]", "", 1);
         }
         let hash = Hash::new(Sha256::digest(&content).into());
-        content += &format!("{}\"content_hash\":\"{hash}\"", end.split_once("\"content_hash\"").unwrap().0);
+        content += &format!("{}\"content_hash\":\"0x{hash}\"", end.split_once("\"content_hash\"").unwrap().0);
         if self.version >= 4 {
             let signed = Sha256::new_with_prefix("BOWLINE_EXPORT_V1").chain_update(hash.as_bytes());
             let signature = key.sign(&signed.chain_update(head.to_be_bytes()).finalize());
-            content += &format!(",\"signature\":\"{signature}\"");
+            content += &format!(",\"signature\":\"0x{signature}\"");
         }
         Ok(((content + "}}\n").into_bytes(), hash))
     }
