@@ -51,6 +51,36 @@ export interface paths {
     post: operations["check_named_action"];
     delete?: never;
   };
+  "/api/v1/agent-dead-letters": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["list_agent_letters"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/api/v1/agent-dead-letters/delete": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["purge_agent_letters"];
+    delete?: never;
+  };
+  "/api/v1/agent-dead-letters/retry": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get?: never;
+    put?: never;
+    post: operations["replay_agent_letters"];
+    delete?: never;
+  };
   "/api/v1/agent-deployments": {
     parameters: {
       query?: never;
@@ -99,36 +129,6 @@ export interface paths {
     get: operations["get_agent_job"];
     put?: never;
     post?: never;
-    delete?: never;
-  };
-  "/api/v1/agent-dead-letters": {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    get: operations["list_agent_letters"];
-    put?: never;
-    post?: never;
-    delete?: never;
-  };
-  "/api/v1/agent-dead-letters/delete": {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    get?: never;
-    put?: never;
-    post: operations["purge_agent_letters"];
-    delete?: never;
-  };
-  "/api/v1/agent-dead-letters/retry": {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    get?: never;
-    put?: never;
-    post: operations["replay_agent_letters"];
     delete?: never;
   };
   "/api/v1/agent-node": {
@@ -2124,16 +2124,6 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/api/v1/upgrade/finalize": {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    get?: never;
-    put?: never;
-    post: operations["finalize_upgrade"];
-    delete?: never;
-  };
   "/api/v1/ves/anchor": {
     parameters: {
       query?: never;
@@ -2364,22 +2354,22 @@ export interface paths {
     post?: never;
     delete?: never;
   };
-  "/health/detailed": {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    get: operations["node_state"];
-    put?: never;
-    post?: never;
-    delete?: never;
-  };
   "/health/counters": {
     parameters: {
       query?: never;
       path?: never;
     };
     get: operations["figures"];
+    put?: never;
+    post?: never;
+    delete?: never;
+  };
+  "/health/detailed": {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    get: operations["node_state"];
     put?: never;
     post?: never;
     delete?: never;
@@ -2672,6 +2662,9 @@ export interface components {
       };
       use?: string | null;
     };
+    AgentApiKeyList: components["schemas"]["ApiKeyList"] & {
+      keys: components["schemas"]["ApiKey"][];
+    };
     AgentBreaker: {
       admitted_percent: number;
       since?: string | null;
@@ -2857,9 +2850,7 @@ export interface components {
       valid_to?: string | null;
     };
     AgentKeyList: {
-      count: number;
       data: components["schemas"]["AgentKey"][];
-      keys: components["schemas"]["AgentKey"][];
       next?: string | null;
     };
     AgentLatency: {
@@ -3232,8 +3223,6 @@ export interface components {
       state: string;
     };
     AnchorPage: {
-      anchors: components["schemas"]["CommitmentAnchor"][];
-      count: number;
       data: components["schemas"]["CommitmentAnchor"][];
       next?: number | null;
       store_id: string;
@@ -3317,8 +3306,6 @@ export interface components {
       tenant_id: string;
     };
     ApiKeyList: {
-      api_keys: components["schemas"]["ApiKey"][];
-      count: number;
       data: components["schemas"]["ApiKey"][];
       next?: string | null;
     };
@@ -3912,6 +3899,7 @@ export interface components {
       step_secs: number;
       step_secs_max: number;
       steps: components["schemas"]["ClusterPlanStep"][];
+      storage_level?: number;
       subject: string;
       waiting_for: string[];
     };
@@ -4320,9 +4308,7 @@ export interface components {
       tenant_id: string;
     };
     DeadLetterPage: {
-      count: number;
       data: components["schemas"]["DeadLetterAnswer"][];
-      dead_letters: components["schemas"]["DeadLetterAnswer"][];
       next?: string | null;
       total: number;
     };
@@ -4362,12 +4348,6 @@ export interface components {
     DeliveryPage: {
       data: components["schemas"]["Delivery"][];
       next?: string | null;
-      pagination: components["schemas"]["DeliveryPagination"];
-    };
-    DeliveryPagination: {
-      has_more: boolean;
-      limit: number;
-      next_cursor?: string | null;
     };
     DeliveryRequest: {
       body?: string | null;
@@ -5386,11 +5366,6 @@ export interface components {
       losses: components["schemas"]["LostEvents"][];
       problem?: string | null;
     };
-    RollbackTarget: {
-      blocked_by: string[];
-      possible: boolean;
-      release: string;
-    };
     RotateRequest: {
       agentId: string;
       newKeyId?: number | null;
@@ -5627,7 +5602,6 @@ export interface components {
     StreamHeads: {
       count: number;
       data: components["schemas"]["StreamHead"][];
-      streams: components["schemas"]["StreamHead"][];
     };
     StreamLag: {
       committed: number;
@@ -5773,11 +5747,8 @@ export interface components {
       name: string;
     };
     UpgradeStatus: {
-      features: string[];
       level: number;
-      members: components["schemas"]["UpgradeNode"][];
       nodes: components["schemas"]["UpgradeNode"][];
-      rollback: components["schemas"]["RollbackTarget"][];
       supported_level: number;
     };
     ValidateAnswer: {
@@ -6004,6 +5975,60 @@ export interface operations {
       };
     };
   };
+  list_agent_letters: {
+    parameters: {
+      query?: {
+        agent?: string;
+        cursor?: string;
+        limit?: number;
+      };
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentLetters"];
+        };
+      };
+    };
+  };
+  purge_agent_letters: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["AgentLettersRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentCount"];
+        };
+      };
+    };
+  };
+  replay_agent_letters: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody: {
+      content: {
+        "application/json": components["schemas"]["AgentLettersRequest"];
+      };
+    };
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["AgentCount"];
+        };
+      };
+    };
+  };
   list_agent_deployments: {
     parameters: {
       query?: {
@@ -6086,60 +6111,6 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["AgentJob"];
-        };
-      };
-    };
-  };
-  list_agent_letters: {
-    parameters: {
-      query?: {
-        agent?: string;
-        cursor?: string;
-        limit?: number;
-      };
-      path?: never;
-    };
-    requestBody?: never;
-    responses: {
-      200: {
-        content: {
-          "application/json": components["schemas"]["AgentLetters"];
-        };
-      };
-    };
-  };
-  purge_agent_letters: {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    requestBody: {
-      content: {
-        "application/json": components["schemas"]["AgentLettersRequest"];
-      };
-    };
-    responses: {
-      200: {
-        content: {
-          "application/json": components["schemas"]["AgentCount"];
-        };
-      };
-    };
-  };
-  replay_agent_letters: {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    requestBody: {
-      content: {
-        "application/json": components["schemas"]["AgentLettersRequest"];
-      };
-    };
-    responses: {
-      200: {
-        content: {
-          "application/json": components["schemas"]["AgentCount"];
         };
       };
     };
@@ -6543,7 +6514,7 @@ export interface operations {
     responses: {
       200: {
         content: {
-          "application/json": components["schemas"]["ApiKeyList"];
+          "application/json": components["schemas"]["AgentApiKeyList"];
         };
       };
     };
@@ -10474,20 +10445,6 @@ export interface operations {
       };
     };
   };
-  finalize_upgrade: {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    requestBody?: never;
-    responses: {
-      200: {
-        content: {
-          "application/json": components["schemas"]["UpgradeStatus"];
-        };
-      };
-    };
-  };
   anchor_commitment: {
     parameters: {
       query?: never;
@@ -10956,20 +10913,6 @@ export interface operations {
       };
     };
   };
-  node_state: {
-    parameters: {
-      query?: never;
-      path?: never;
-    };
-    requestBody?: never;
-    responses: {
-      200: {
-        content: {
-          "application/json": components["schemas"]["NodeHealth"];
-        };
-      };
-    };
-  };
   figures: {
     parameters: {
       query?: never;
@@ -10980,6 +10923,20 @@ export interface operations {
       200: {
         content: {
           "application/json": components["schemas"]["Figures"];
+        };
+      };
+    };
+  };
+  node_state: {
+    parameters: {
+      query?: never;
+      path?: never;
+    };
+    requestBody?: never;
+    responses: {
+      200: {
+        content: {
+          "application/json": components["schemas"]["NodeHealth"];
         };
       };
     };
