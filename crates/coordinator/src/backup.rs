@@ -174,7 +174,9 @@ pub(crate) async fn archive(
         let path = database_file(folder, &node);
         let fetched = match running {
             Some(member) => member.fetch_database(&node, tickets.get(&node).copied(), &path).await,
-            None => Err(Error::failed("the backup was made from a stopped member")),
+            None => {
+                Err(Error::failed("the backup was made from a stopped member, so each member needs its own"))
+            }
         };
         (node, path, fetched)
     });

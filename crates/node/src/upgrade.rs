@@ -3,7 +3,7 @@
 //! Only a restore undoes that, so nothing is changed while a node of a lower level runs, or before a backup
 //! exists. A rollout that has reached this binary by mistake can therefore still return to the previous one.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use bowline_runtime::{Clock as _, STORAGE_LEVEL, SystemClock};
 use bowline_store::storage_level::{self, UpgradeLock};
@@ -59,10 +59,15 @@ impl Upgrade<'_> {
         let _lock = match &store.url {
             None => None,
             Some(url) => {
+                // Nodes that are replaced together stop at different times, so the older ones are awaited.
+                let notice = Once::new();
                 let acquire = || async {
-                    Box::pin(UpgradeLock::acquire(url.reveal())).await.map_err(|cause| StoreOpenError {
-                        remedy: Some("stop every node, then start each with this release".to_owned()),
-                        ..StoreOpenError::new(store, cause)
+                    Box::pin(UpgradeLock::acquire(url.reveal())).await.map_err(|cause| {
+                        notice.call_once(|| (self.notify)(&format!("The upgrade is waiting: {cause}")));
+                        StoreOpenError {
+                            remedy: Some("stop every node, then start each with this release".to_owned()),
+                            ..StoreOpenError::new(store, cause)
+                        }
                     })
                 };
                 let Some(lock) = retry_until_available(store, acquire).await? else {
@@ -93,7 +98,7 @@ impl Upgrade<'_> {
         let raising = format!("Raising the storage level from {} to {STORAGE_LEVEL}", self.level);
         let folder = std::path::absolute(&self.config.data).unwrap_or_else(|_| self.config.data.clone());
         let restore = format!("bowline backup restore --replace --no-migrate --data {}", folder.display());
-        if self.config.backup.taken_for_level == Some(STORAGE_LEVEL) {
+        if self.config.backup.taken_for_level == STORAGE_LEVEL {
             (self.notify)(&format!(
                 "{raising} without a new backup. To return to the previous release, stop all nodes, restore your own \
                  backup with this binary and the node's settings, and start the previous binary: \

@@ -70,7 +70,7 @@ pub(crate) async fn departed_employee_is_matched_by_email_address(database: Arc<
         b"login,email\nfiona,fiona@x.example\ngus,gus@x.example\nhal,team@x.example\nida,team@x.example";
     import(staff).await.unwrap();
 
-    let export = b"Leavers\r\n\r\nName;Email;Status\r\nFiona M\xfcller;Fiona@X.example;Terminated\r\n";
+    let export = b"Leavers\r\n\r\nName;Email;Status\r\nFiona M\xc3\xbcller;Fiona@X.example;Terminated\r\n";
     let report = import(export).await.unwrap();
     assert_eq!((report.deactivated, report.created.len()), (vec!["fiona".to_owned()], 0));
     let signed_in = rig.service.sign_in(rig.tenant_id, "fiona", PASSWORD, Ipv4Addr::LOCALHOST.into()).await;

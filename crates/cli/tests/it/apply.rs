@@ -99,6 +99,15 @@ pub(crate) async fn apply_validates_the_whole_file_before_writing_and_is_idempot
         kinds_with_change(&apply(&edited, &["--update-secrets"]).await, "updated"),
         ["endpoint", "trigger"]
     );
+
+    let accented = |name: &str, reference: &str| {
+        let resources = EXTRA_RESOURCES_YAML.replace("name: shop", name).replace("endpoint: shop", reference);
+        format!("triggers:{}", resources.replace("bursts", "accents"))
+    };
+    let created = apply(&accented("name: caf\u{e9}", "endpoint: cafe\u{301}"), &[]).await;
+    assert_eq!(kinds_with_change(&created, "created"), ["endpoint", "trigger"]);
+    let saved_again = apply(&accented("name: cafe\u{301}", "endpoint: caf\u{e9}"), &[]).await;
+    assert_eq!(kinds_with_change(&saved_again, "created"), [""; 0]);
 }
 
 const SPECIAL_VALUES_YAML: &str = r#"triggers:

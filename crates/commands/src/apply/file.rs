@@ -9,6 +9,7 @@ use bowline_files::StructuredDocument;
 use bowline_terminal::exit::CommandError;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use unicode_normalization::UnicodeNormalization as _;
 
 const RESOURCES_MAX: usize = 1_000;
 const ID_BYTES_MAX: usize = 128;
@@ -84,7 +85,8 @@ impl ApplyResourceKind {
         if self == Self::Workflow {
             return bowline_approvals::normalized(one) == bowline_approvals::normalized(other);
         }
-        one == other
+        // Some systems save an accent as a separate character.
+        one.nfc().eq(other.nfc())
     }
 
     pub(super) fn unsupported_error(self) -> CommandError {

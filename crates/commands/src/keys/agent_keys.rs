@@ -88,7 +88,7 @@ pub(crate) struct RegisterOptions {
 pub(crate) struct GenerateOptions {
     /// The agent's name on this machine
     #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
-    agent: String,
+    name: String,
 }
 
 pub(crate) async fn run(context: &CommandContext, command: Command) -> CommandResult {
@@ -99,7 +99,7 @@ pub(crate) async fn run(context: &CommandContext, command: Command) -> CommandRe
         Command::Rotate(options) => change::rotate(context, options).await,
         Command::Validity(options) => change::set_validity(context, options).await,
         Command::Revoke(options) => change::revoke(context, options).await,
-        Command::Generate(options) => generate(context, &options.agent),
+        Command::Generate(options) => generate(context, &options.name),
         Command::Sequencer => show_sequencer_keys(context).await,
         Command::RotateSequencer(options) => {
             node_keys::rotate(context, node_keys::ROTATE_SEQUENCER_PATH, options).await

@@ -55,8 +55,10 @@ async fn status(context: &CommandContext, settings: &SettingsArgs) -> Result<Opt
         match context.call(&Call::get(&["api", "v1", "upgrade"])).await {
             Err(failure) if failure.exit == CommandExitCode::Unreachable => Some(failure),
             response => {
-                return response
-                    .inspect(|_| output::print_message(&format!("status of {}", context.server())));
+                let Some(text) = response? else { return Ok(None) };
+                require_same_level(&text)?;
+                output::print_message(&format!("status of {}", context.server()));
+                return Ok(Some(text));
             }
         }
     };
@@ -81,6 +83,18 @@ async fn status(context: &CommandContext, settings: &SettingsArgs) -> Result<Opt
     output::print_message(&format!("status read from {source}"));
     let nodes = nodes.into_iter().map(UpgradeNode::from).collect();
     Ok(Some(json!(UpgradeStatus { level, supported_level: STORAGE_LEVEL, nodes }).to_string()))
+}
+
+/// The status of a node of another level may have another meaning.
+fn require_same_level(text: &str) -> Result<(), CommandError> {
+    let UpgradeStatus { supported_level, .. } = response::parse(text)?;
+    if supported_level == STORAGE_LEVEL {
+        return Ok(());
+    }
+    let problem =
+        format!("the node has storage level {supported_level}, and this binary has {STORAGE_LEVEL}");
+    Err(CommandError::new(CommandExitCode::No, problem)
+        .with_hint("stop all nodes before you replace their binary; see docs/operations/upgrading.md"))
 }
 
 fn show(status: &UpgradeStatus) -> Result<(), CommandError> {

@@ -34,7 +34,7 @@ pub struct BackupConfig {
     /// Start on a restored store without the keys that it was used with. Set it for one start, and only if those keys are lost.
     pub accept_new_keys: bool,
     /// The storage level to which the data may be raised without writing a backup first, because you already have one.
-    pub taken_for_level: Option<u32>,
+    pub taken_for_level: u32,
 }
 
 impl Default for BackupConfig {
@@ -51,7 +51,7 @@ impl Default for BackupConfig {
             recipients: Vec::new(),
             identity_file: None,
             accept_new_keys: false,
-            taken_for_level: None,
+            taken_for_level: 0,
         }
     }
 }

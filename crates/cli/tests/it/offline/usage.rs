@@ -70,7 +70,7 @@ fn curl_prints_the_call_without_the_secret() {
 #[test]
 fn a_key_is_generated_once_and_its_secret_stays_in_its_file() {
     let folder = tempfile::tempdir().unwrap();
-    let generate = || bowline(folder.path(), &["keys", "generate", "--agent", "till", "--output", "json"]);
+    let generate = || bowline(folder.path(), &["keys", "generate", "--name", "till", "--output", "json"]);
     let first = generate().json();
     let second = generate().json();
     assert_eq!((&first["made"], &second["made"]), (&true.into(), &false.into()));

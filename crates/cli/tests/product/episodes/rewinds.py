@@ -131,7 +131,7 @@ def restrictions_survive(org, remember, go_back):
         org, "rejected", org.api("POST", f"{PROOFS}/{request_id}", {})["data"]
     )
     bundle = save(org, "bundle", org.api("POST", f"stories/{order}/bundle", {}))
-    records = save(org, "records", org.cli("rewind", "records"))
+    records = save(org, "records", org.site.cli("rewind", "records", "--tenant", org.id))
     found = [
         verdict(org, approved, evidence) for evidence in (rejected, bundle, records)
     ]
@@ -326,7 +326,7 @@ def episode_alone_a_promotion_without_a_loss_is_recorded(org):
     org.site.wait_until_ready()
     check(causes == ["promotion"], f"the journal has {causes}")
     check(
-        verdict(org, bundle, save(org, "records", org.cli("rewind", "records")))
+        verdict(org, bundle, save(org, "records", org.site.cli("rewind", "records", "--tenant", org.id)))
         == "verified",
         "a proof is void",
     )
