@@ -214,7 +214,7 @@ async fn assert_audit_trail_complete_and_escaped(org: &ApprovalsTestOrganization
             "{expected_entry}: {lines:?}"
         );
     }
-    let mut feed = org.admin_api().follow("/api/v1/audit/stream?cursor=1", None).await;
+    let mut feed = org.admin_api().follow("/api/v1/audit/stream?after=1", None).await;
     assert_eq!(feed.next().await.unwrap().event, "connected");
     let second = feed.next().await.unwrap();
     assert_eq!((second.event.as_str(), second.id), ("audit", Some(2)));

@@ -255,10 +255,11 @@ pub(crate) async fn approval_is_assigned_and_delegated_and_its_transitions_reach
     assert_eq!((refused.status, &refused.body()["error"]["code"]), (403, &json!("FORBIDDEN")));
 
     let approvals = format!("approvals --approvals-url {}", org.listener_api.address());
+    let people = format!("people --approvals-url {}", org.listener_api.address());
     let by_command = async |login: &str| CliUser::with_key(&site, &node, &org.sign_in_token(login).await);
     let bob = by_command("bob").await;
-    assert!(bob.run_json(&format!("{approvals} people")).await.to_string().contains(eve_id));
-    bob.run(&format!("{approvals} people")).await.assert_exit_code(0);
+    assert!(bob.run_json(&people).await.to_string().contains(eve_id));
+    bob.run(&people).await.assert_exit_code(0);
     let operator = CliUser::with_key(&site, &node, ADMIN_KEY);
     let give = async |roles: Value| {
         let change = json!({ "roles": roles }).to_string();
@@ -291,12 +292,12 @@ pub(crate) async fn approval_is_assigned_and_delegated_and_its_transitions_reach
         assert_eq!(listed(&format!("{filter}={}", TenantId::random())).await, 0, "{filter}");
     }
 
-    let delegate_command = format!("{approvals} delegate Eve --until 2999-01-01T00:00:00Z");
+    let delegate_command = format!("{people} delegate Eve --until 2999-01-01T00:00:00Z");
     assert_eq!(bob.run_json(&delegate_command).await["data"]["userId"], eve_id);
     let eve = org.user_api("eve").await;
     let confirmed = eve.post(&format!("{path}/transition"), r#"{"toState":10,"comment":"fine"}"#).await;
     assert_eq!(confirmed.body()["data"]["status"], "APPROVED", "{}", confirmed.text);
-    assert!(bob.run_json(&format!("{approvals} delegate")).await["data"]["userId"].is_null());
+    assert!(bob.run_json(&format!("{people} delegate")).await["data"]["userId"].is_null());
     let calls = receiver.until_received(2).await;
     assert!(calls.iter().all(|call| call.body.contains(&id)), "{calls:?}");
 }

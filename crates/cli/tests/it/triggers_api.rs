@@ -250,7 +250,7 @@ pub(crate) async fn cli_creates_tests_and_deletes_a_trigger(site: Arc<TestEnviro
     run(&["triggers", "breaker", &id, "--reset"], String::new()).await.assert_exit_code(0);
     let drained = run(&["queue", "drain", "--timeout", "5"], String::new()).await;
     assert!(drained.assert_exit_code(0).stdout.contains("no deliveries are waiting"), "{drained:?}");
-    run(&["queue", "stats"], String::new()).await.assert_exit_code(0);
+    run(&["queue", "status"], String::new()).await.assert_exit_code(0);
     run(&["indexer", "status"], String::new()).await.assert_exit_code(0);
     run(&["deliveries", "list"], String::new()).await.assert_exit_code(0);
     run(&["triggers", "delete", "--yes", &id], String::new()).await.assert_exit_code(0);

@@ -468,6 +468,6 @@ pub(crate) async fn failed_deliveries_can_be_redelivered_and_purged(site: Arc<Te
     .await;
     let stuck = person.run(&["queue", "drain", "--timeout", "0"]).await;
     assert!(stuck.assert_exit_code(1).stderr.contains("1 delivery is still waiting"), "{stuck:?}");
-    let stats = person.run(&["queue", "stats", "--output", "json"]).await.json(0);
+    let stats = person.run(&["queue", "status", "--output", "json"]).await.json(0);
     assert_eq!(stats["data"]["waiting"], 1, "{stats}");
 }
