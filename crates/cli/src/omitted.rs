@@ -19,7 +19,7 @@ const FEATURES: [FeatureCommands; 7] = [
     FeatureCommands {
         feature: "agents",
         is_built: cfg!(feature = "agents"),
-        commands: &["agent", "agents", "cluster", "message", "messages"],
+        commands: &["agent", "cluster", "message"],
         programs: &["caxton"],
     },
     FeatureCommands {

@@ -102,7 +102,7 @@ impl Upgrade<'_> {
             (self.notify)(&format!(
                 "{raising} without a new backup. To return to the previous release, stop all nodes, restore your own \
                  backup with this binary and the node's settings, and start the previous binary: \
-                 {restore} --destination DESTINATION ID"
+                 `{restore} --destination DESTINATION ID`"
             ));
             return Ok(None);
         }
@@ -121,7 +121,7 @@ impl Upgrade<'_> {
         (self.notify)(&format!(
             "{raising}. Erasure does not change the backup {id}, so delete it when you no longer need it. To return to the \
              previous release, stop all nodes, run this with this binary and the node's settings, and start the previous \
-             binary: {restore} --destination {location} {id}"
+             binary: `{restore} --destination {location} {id}`"
         ));
         Ok(Some((destination, id)))
     }

@@ -78,8 +78,11 @@ pub(crate) async fn person_creates_request_with_cli(site: Arc<TestEnvironment>) 
     let approvals = format!("approvals --approvals-url {}", org.listener_api.address());
     site.write("purchase.json", &anyone.run("workflows example").await.assert_exit_code(0).stdout);
     let operator = CliUser::with_key(&site, &node, ADMIN_KEY);
-    let publish =
-        format!("{approvals} --organization {} templates --publish purchase.json", org.organization);
+    let publish = format!(
+        "workflows --approvals-url {} --organization {} publish purchase.json",
+        org.listener_api.address(),
+        org.organization
+    );
     let workflow = operator.run_json(&publish).await["data"]["id"].as_str().unwrap().to_owned();
 
     site.write("offer.txt", "700");

@@ -335,6 +335,9 @@ fn move_list_to_data(read: &str, released: &mut Value) -> Option<&'static str> {
         ("/api/v1/dead-letters?", "dead-letters list", "dead_letters", "count"),
         ("/api/v1/deliveries?", "deliveries list", "data", "pagination"),
     ];
+    // An endpoint's messages are a list of deliveries.
+    let read =
+        if read.ends_with("/messages") && read.contains("/endpoints/") { "deliveries list" } else { read };
     let (.., member, dropped) =
         LISTS.into_iter().find(|(path, command, ..)| read.starts_with(path) || read.starts_with(command))?;
     let list = released.as_object_mut().unwrap();

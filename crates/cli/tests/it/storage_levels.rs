@@ -102,8 +102,8 @@ async fn the_printed_command_undoes_the_upgrade_of_released_data(site: Arc<TestE
     stop(node).await;
     assert!(!previous_release_opens(&site, "data").await);
 
-    let (_, rest) = log.split_once("start the previous binary: bowline ").expect(&log);
-    let restore = rest.split(['\n', '"']).next().unwrap();
+    let (_, rest) = log.split_once("start the previous binary: `bowline ").expect(&log);
+    let restore = rest.split_once('`').unwrap().0;
     run_with_database(&site, restore).await.assert_exit_code(0);
     assert!(previous_release_opens(&site, "data").await);
     assert_eq!(run_offline(&site, "data", "upgrade status").await.json(0)["level"], 4);
@@ -190,7 +190,7 @@ fn reject_as_old_member(address: SocketAddr, certificate: &Path) -> JoinHandle<(
 async fn a_member_is_not_upgraded_while_an_old_member_runs(site: Arc<TestEnvironment>) {
     let mut cluster = TestCluster::start_with_size(&site, 2).await;
     for node in [2, 1] {
-        cluster.kill(node);
+        cluster.stop(node).await;
         lower_level(&site, &format!("node-{node}")).await;
     }
     let old = reject_as_old_member(cluster.addresses[&2].bind, &cluster.data(2).join("tls/node.pem"));

@@ -225,7 +225,7 @@ mod tests {
         let snapshot = Approval::deserialize(json!({
             "id": Uuid::nil(), "version": 3, "data": { "amount": 300 }, "status": "PENDING_APPROVAL",
             "documents": { "offer": { "sha256": offer, "bytes": 3 } },
-            "availableTransitions": [], "currentState": null, "workflowHash": Hash::ZERO,
+            "availableTransitions": [], "currentState": null, "workflowHash": Hash::ZERO, "dataHash": Hash::ZERO,
             "title": "", "workflowId": Uuid::nil(), "workflowName": "", "workflowVersion": 1, "isLate": false,
             "requester": { "id": Uuid::nil(), "name": "" }, "assignees": [], "assignedRoles": [], "votes": [],
             "createdAt": "2030-01-01T00:00:00Z", "updatedAt": "2030-01-01T00:00:00Z",
