@@ -92,27 +92,27 @@ mod tests {
 
     fn found(table: &str) -> Vec<String> {
         let text = format!("# Head\n\n| what | status | test |\n|---|---|---|\n{table}\n");
-        let whole = "| a | b |\n|---|---|\n| x | `line/tail::it_wakes` |\n";
+        let whole = "| a | b |\n|---|---|\n| x | `event-log/tail::it_wakes` |\n";
         let tree = WorkingTree::from_files(&[(CLAIM_FILES[0], whole), (CLAIM_FILES[1], &text), TEST, UNIT]);
         check(&tree).into_iter().map(|finding| format!("{}: {}", finding.line, finding.problem)).collect()
     }
 
     #[test]
     fn claims_citing_existing_tests_are_accepted() {
-        let table = "| a | works | `line/tail::it_wakes`, `line/src/keys::places_are_given_back` |\n\
+        let table = "| a | works | `event-log/tail::it_wakes`, `event-log/src/keys::places_are_given_back` |\n\
                      | b | documentation | |\n| c | not there yet | later |";
         assert_eq!(found(table), Vec::<String>::new());
     }
 
     #[test]
     fn row_without_an_existing_test_is_reported() {
-        let table = "| a | works | `line/tail::it_woke` |\n| b | works | by hand |\n| c | works | `line/gone::it_wakes` |";
+        let table = "| a | works | `event-log/tail::it_woke` |\n| b | works | by hand |\n| c | works | `event-log/gone::it_wakes` |";
         assert_eq!(
             found(table),
             [
-                "5: there is no test `line/tail::it_woke`",
+                "5: there is no test `event-log/tail::it_woke`",
                 "6: the row names no test",
-                "7: there is no test `line/gone::it_wakes`"
+                "7: there is no test `event-log/gone::it_wakes`"
             ]
         );
     }

@@ -135,7 +135,7 @@ async fn certificates_reload_and_bad_connections_are_closed() {
     let level = u8::try_from(rig[0].settings().storage_level).unwrap();
     let cases: [(CertificateEdit, &[u8], &str); 5] = [
         (|_| (), &[255; 4], "exceeds the limit"),
-        (|_| (), &[0, 0, 0, 1, 99], "storage level 99"),
+        (|_| (), &[0, 0, 0, 1, 99, 0, 0, 0, 1, 99], "storage level"),
         (|_| (), &[0, 0, 0, 1, level, 0, 0, 0, 1, 99], "malformed"),
         (|claims| claims.not_after = date_time_ymd(2001, 1, 1), &[], "expired"),
         (|claims| claims.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth), &[], "not trusted"),

@@ -19,6 +19,7 @@ use bowline_commands::agents::node::{
 use bowline_commands::agents::output_format::CaxtonOutputFormat;
 use bowline_commands::agents::units::{format_bytes, format_cell, parse_duration};
 use bowline_coordinator::responses::PeerHealth;
+use bowline_terminal::confirm::YesArgs;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;
 use bowline_terminal::response::VerbatimJson;
@@ -40,7 +41,33 @@ pub(super) enum QueueCommand {
     Drain(DrainOptions),
     /// Manage messages that no agent handled
     #[command(subcommand)]
-    Dlq(dead_letters::Command),
+    Dlq(DlqCommand),
+}
+
+/// `caxton queue dlq`.
+#[derive(Debug, Subcommand)]
+pub(super) enum DlqCommand {
+    /// List dead letters, newest first
+    List(dead_letters::ListOptions),
+    /// Resend dead letters
+    Replay(dead_letters::DeadLetterSelectionArgs),
+    /// Permanently delete dead letters
+    Purge {
+        #[command(flatten)]
+        chosen: dead_letters::DeadLetterSelectionArgs,
+        #[command(flatten)]
+        sure: YesArgs,
+    },
+}
+
+impl From<DlqCommand> for dead_letters::Command {
+    fn from(command: DlqCommand) -> Self {
+        match command {
+            DlqCommand::List(options) => Self::List(options),
+            DlqCommand::Replay(chosen) => Self::Retry(chosen),
+            DlqCommand::Purge { chosen, sure } => Self::Delete { chosen, sure },
+        }
+    }
 }
 
 /// `caxton memory`.
@@ -103,7 +130,7 @@ pub(super) async fn queue(session: &CommandSession<'_>, command: QueueCommand) -
     match command {
         QueueCommand::Stats => stats(session).await,
         QueueCommand::Drain(options) => host::drain(&session.api, options).await,
-        QueueCommand::Dlq(what) => dead_letters::run(&session.api, what).await,
+        QueueCommand::Dlq(what) => dead_letters::run(&session.api, what.into()).await,
     }
 }
 
