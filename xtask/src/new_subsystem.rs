@@ -54,7 +54,7 @@ const REGISTRATIONS: &[(&str, &str)] = &[
     ("xtask/src/tidy/edges/layers.rs", "const CENSUS: &str = \"bowline-census\";\n"),
     (
         "xtask/src/tidy/edges/layers.rs",
-        "    CrateLayerRule {\n        name: CENSUS,\n        layer: 3,\n        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, SUBSYSTEM, ROUTE_MACROS],\n    },\n",
+        "    CrateLayerRule {\n        name: CENSUS,\n        layer: 3,\n        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],\n    },\n",
     ),
     ("xtask/src/tidy/edges/layers.rs", "            CENSUS,\n"),
     (
