@@ -42,7 +42,8 @@ async function discard(choice: Choice) {
 
 export const undelivered = page({
   title: "Undelivered messages",
-  load: (visit) => get("agent-dead-letters", { agent: visit.parameters.agent, cursor: visit.parameters.cursor, limit: PAGE }, visit),
+  load: (visit) =>
+    get("agent-dead-letters", { agent: visit.parameters.agent, cursor: visit.parameters.cursor, limit: PAGE }, visit),
   View({ data: { data, next }, parameters }) {
     const { agent } = parameters;
     const all = agent === undefined ? { all: true } : { agent };
