@@ -103,6 +103,8 @@ pub(crate) struct ActionCall {
     id: String,
     /// The action's name.
     action: String,
+    /// The action's type. It is empty if the call's record is damaged.
+    action_type: String,
     /// Who called.
     caller: String,
     /// The name that the action's definition gave the calling client.

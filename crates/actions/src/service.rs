@@ -180,6 +180,7 @@ impl NamedActionService {
             action: names
                 .find(|name| actions::action_id(tenant_id, name) == row.action_id)
                 .unwrap_or_default(),
+            action_type: String::new(),
             caller: row.caller,
             caller_name: None,
             state: row.state,
@@ -434,6 +435,7 @@ pub(crate) fn summary(call: CallRecord, outcome: CallOutcomeDetails) -> NamedAct
     NamedActionCall {
         id: call.id,
         action: call.action,
+        action_type: call.action_type,
         caller: call.caller,
         caller_name: call.caller_name,
         state: call.state,

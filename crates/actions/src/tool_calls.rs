@@ -1,17 +1,20 @@
 //! Calls from MCP clients, which may send no idempotency key and cannot wait long.
 //!
-//! A request without a key either joins (is treated as a retry of) its credential's latest call to the
-//! server, or gets a key derived from the previous identical keyless call. Concurrent identical requests
-//! therefore become one call on any number of nodes. After a restore, a retry gets the ID of the lost call,
+//! One credential serves many conversations, and a model knows only its own. A request without a key is
+//! therefore compared with all of its caller's identical calls. It joins one (is treated as its retry), is
+//! rejected as ambiguous, or gets a key derived from the previous identical keyless call. Concurrent identical
+//! requests so become one call on any number of nodes. After a restore, a retry gets the ID of the lost call,
 //! regardless of which other calls were lost with it.
 
 use std::time::Duration;
 
 use bowline_causation::calls::{
     CallError, CallRequest, CallState, KEY_ARGUMENT, NamedActionCall, POLLING_KEY_PREFIX, ToolOptions,
-    call_id,
+    UNBOUND_CLIENT, call_id, polling_key,
 };
 use bowline_store::StoreError;
+use bowline_store::continuity::await_standby;
+use bowline_types::Timestamp;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -21,18 +24,31 @@ use crate::lifecycle::{CallOutcomeDetails, CallRecord};
 use crate::service::{NamedActionService, no_such_action, summary};
 use crate::tables::actions::{self, StoredAction};
 use crate::tables::lost_calls;
-use crate::tables::repetitions::{self, LatestSessionCall};
+use crate::tables::repetitions::{self, CallReport};
 
 /// The prefix of each idempotency key that the node derives for a request without one.
 pub(crate) const DERIVED_KEY_PREFIX: &str = "bowline-keyless/";
 
 /// The maximum number of consecutive identical calls to search for in the evidence after a restore.
 const LOST_REPETITIONS_MAX: usize = 32;
-/// How long a call can be joined after it has succeeded.
-const JOIN_MICROS_MAX: i64 = 5 * 60 * 1_000_000;
+/// The number of a caller's identical calls that a request is compared with.
+const COMPARED_CALLS_MAX: usize = 20;
+/// How long a success is recent, from the later of that success and its first report.
+const RECENT_MICROS_MAX: i64 = 5 * 60 * 1_000_000;
 /// The time allowed for reading an open call after the wait ends. After that, the response uses what is
 /// already known.
 const READ_TIME_MAX: Duration = Duration::from_millis(300);
+
+/// What an earlier identical call means for a request without a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Precedent {
+    /// The caller does not know its outcome, so the request asks for it.
+    Unsettled,
+    /// The request may be a repetition, or may ask for a second effect.
+    RecentSuccess,
+    /// It had no effect, or is too old to be repeated by mistake.
+    Irrelevant,
+}
 
 impl NamedActionService {
     pub(crate) async fn call_tool(
@@ -64,13 +80,12 @@ impl NamedActionService {
         let mut response = Box::pin(self.respond(call, new, deadline)).await?;
         response.joined = is_repetition && may_join;
         response.replayed = is_repetition && !may_join;
-        let is_open = response.state.is_open();
-        let should_record = if is_open { !options.is_task } else { is_repetition };
-        if let Some(session_id) = session_id
-            && should_record
-            && !response.read_only
-        {
-            repetitions::set_awaited(&self.engine, session_id, response.id, is_open, self.now()).await?;
+        if session_id.is_some() && !response.read_only {
+            if response.state.is_open() && !options.is_task {
+                repetitions::mark_awaited(&self.engine, response.id).await?;
+            } else if !response.state.is_open() && is_repetition {
+                repetitions::mark_reported(&self.engine, response.id, self.now()).await?;
+            }
         }
         Ok(response)
     }
@@ -101,16 +116,52 @@ impl NamedActionService {
         let digest = self.arguments_digest(new.tenant_id, &new.action, &new.arguments)?;
         // This is read first. If a concurrent identical request commits in between, the second read finds and joins it.
         let previous = repetitions::latest_keyless(&self.engine, session_id, digest).await?;
-        let latest = repetitions::latest(&self.engine, session_id).await?;
-        if let Some(latest) = latest.as_ref().filter(|latest| latest.digest == digest) {
-            let call = self.load_for_update(new.tenant_id, latest.id).await?;
-            if self.can_join(&call, latest) {
-                return self.admit_retry(call, &new).await;
-            }
+        let mut ids =
+            repetitions::identical_calls_of(&self.engine, digest, &new.caller, COMPARED_CALLS_MAX).await?;
+        ids.extend(previous.filter(|previous| !ids.contains(previous)));
+        if let Some(call) = self.call_to_join(&new, session_id, &ids).await? {
+            // The digest shows that the arguments are the same, even if they were erased since.
+            await_standby(&self.engine).await?;
+            return Ok(AdmittedCall { call, is_retry: true });
         }
         let series = format!("{DERIVED_KEY_PREFIX}{session_id}/{digest}");
         new.key = self.derived_key(&new, &series, previous.unwrap_or_default()).await?;
         Box::pin(self.admit_with_definition(Some(action), new)).await
+    }
+
+    /// Chooses among the caller's identical calls. Returns `None` if the request makes a call.
+    async fn call_to_join(
+        &self,
+        new: &CallRequest,
+        session_id: Uuid,
+        ids: &[Uuid],
+    ) -> Result<Option<CallRecord>, CallError> {
+        let mut success = None;
+        for id in ids {
+            let call = self.load_for_update(new.tenant_id, *id).await?;
+            // Credentials without an agent share one identity, but belong to unrelated programs.
+            if new.caller == UNBOUND_CLIENT && call.session_id != Some(session_id) {
+                continue;
+            }
+            let report = repetitions::report(&self.engine, call.id).await?;
+            match precedent(call.state, call.updated_at, report, self.now()) {
+                Precedent::Unsettled => return Ok(Some(call)),
+                Precedent::RecentSuccess => success = success.or(Some(call)),
+                Precedent::Irrelevant => {}
+            }
+        }
+        let Some(call) = success else { return Ok(None) };
+        if repetitions::latest(&self.engine, session_id).await? == Some(call.id) {
+            return Ok(Some(call));
+        }
+        // After setting A, B and A again, joining would skip an effect and sending could double one.
+        Err(CallError::KeyReused(format!(
+            "Nothing was sent: your identical call of {} succeeded, and other calls followed it. To read its result, repeat \
+             the request with {KEY_ARGUMENT} \"{}\". To perform the operation again, repeat it with {KEY_ARGUMENT} \"after-{}\".",
+            call.created_at,
+            polling_key(call.id),
+            call.id
+        )))
     }
 
     /// The key of the call that follows `previous` in a series of identical calls.
@@ -137,22 +188,6 @@ impl NamedActionService {
             key = key_after(pair[0]);
         }
         Ok(key)
-    }
-
-    /// Whether a keyless request joins this call. A client that was told to poll gets the outcome, regardless
-    /// of what it is and how old it is. Otherwise a poll after a rejection would request approval again, and
-    /// a late poll after a success would repeat the effect.
-    fn can_join(&self, call: &CallRecord, latest: &LatestSessionCall) -> bool {
-        match call.state {
-            _ if latest.is_awaited => true,
-            CallState::AwaitingApproval | CallState::Waiting | CallState::Running | CallState::Unknown => {
-                true
-            }
-            CallState::Succeeded => {
-                self.now().micros() - call.updated_at.max(latest.reported_at).micros() < JOIN_MICROS_MAX
-            }
-            CallState::Failed | CallState::Rejected | CallState::Cancelled => false,
-        }
     }
 
     /// Looks up the call that a polling key refers to. A polling key never creates a call, so a key that a
@@ -196,6 +231,27 @@ impl NamedActionService {
                 arguments: Some(new.arguments),
                 ..summary(call, CallOutcomeDetails::default())
             }),
+        }
+    }
+}
+
+/// A client that was told to poll gets the outcome, regardless of what it is and how old it is. Otherwise a poll
+/// after a rejection would request approval again, and a late poll after a success would repeat the effect.
+fn precedent(state: CallState, ended_at: Timestamp, report: CallReport, now: Timestamp) -> Precedent {
+    let known_since = match report {
+        CallReport::Awaited => return Precedent::Unsettled,
+        CallReport::ReportedAt(reported_at) => reported_at.max(ended_at),
+        CallReport::Immediate => ended_at,
+    };
+    match state {
+        CallState::AwaitingApproval | CallState::Waiting | CallState::Running | CallState::Unknown => {
+            Precedent::Unsettled
+        }
+        CallState::Succeeded if now.micros() - known_since.micros() < RECENT_MICROS_MAX => {
+            Precedent::RecentSuccess
+        }
+        CallState::Succeeded | CallState::Failed | CallState::Rejected | CallState::Cancelled => {
+            Precedent::Irrelevant
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::{ActionError, CausedBy, Initiator, Provenance};
 pub const CLIENT_INITIATOR: &str = "client";
 /// The [`Initiator::kind`] of a named action that executes a call, and the owner kind of its jobs.
 pub const ACTION_INITIATOR: &str = "action";
+/// The identity that all credentials without an agent share.
+pub const UNBOUND_CLIENT: &str = "client:unbound";
 /// The name of the tool call argument that carries the idempotency key.
 pub const KEY_ARGUMENT: &str = "idempotency_key";
 /// The prefix of every [`polling_key`].
@@ -84,6 +86,8 @@ pub struct NamedActionCall {
     pub id: Uuid,
     /// The action's name.
     pub action: String,
+    /// The action's type.
+    pub action_type: String,
     /// The caller's identity.
     pub caller: String,
     /// The name that the action's definition gave the calling client.
@@ -152,7 +156,7 @@ pub enum CallError {
     /// The caller is not permitted.
     #[error("{0}")]
     Forbidden(String),
-    /// The key was used with other arguments.
+    /// The key was used with other arguments, or a request without a key needs one.
     #[error("{0}")]
     KeyReused(String),
     /// The caller has too many open calls.
@@ -320,7 +324,7 @@ pub trait EvmFinality: Send + Sync {
 /// Returns a client's identity, as it appears in an action's `callers`, and its [`Initiator`]. `credential`
 /// names the API key or person.
 pub fn client_caller(agent_id: Option<AgentId>, credential: String) -> (String, Initiator) {
-    let caller = agent_id.map_or_else(|| "client:unbound".to_owned(), |id| format!("client:{id}"));
+    let caller = agent_id.map_or_else(|| UNBOUND_CLIENT.to_owned(), |id| format!("client:{id}"));
     let id = agent_id.map_or(Uuid::nil(), |id| id.uuid());
     (caller, Initiator { kind: CLIENT_INITIATOR.to_owned(), id, name: credential })
 }

@@ -113,7 +113,7 @@ pub(crate) const OPTIONAL: &[OptionalSubsystem] = &[
         is_built: TRIGGERS,
         sections: &[],
         role: None,
-        migrations: &[89, 93, 95],
+        migrations: &[89, 93, 95, 97],
         key_files: &[],
         has_files: false,
     },

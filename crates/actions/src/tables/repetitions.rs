@@ -22,16 +22,19 @@ pub(super) struct CallIndexEntry {
     is_keyless: bool,
 }
 
-/// A credential's latest call to a server.
-#[derive(Debug)]
-pub(crate) struct LatestSessionCall {
-    pub(crate) id: Uuid,
-    pub(crate) digest: Uuid,
-    /// Whether the client was told to poll this call, and has not yet received its outcome.
-    pub(crate) is_awaited: bool,
-    /// When a poll returned the call's outcome, or the Unix epoch if none has.
-    pub(crate) reported_at: Timestamp,
+/// What the tool responses about a call have told its caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallReport {
+    /// No response left the call open.
+    Immediate,
+    /// The last response left it open.
+    Awaited,
+    /// A response had its outcome at this time, after an earlier one had left it open.
+    ReportedAt(Timestamp),
 }
+
+/// The number of identical calls, from all callers, among which a caller's own are found.
+const IDENTICAL_CALLS_MAX: usize = 10_000;
 
 impl CallIndexEntry {
     /// Returns the index entry for a call, or `None` unless this is the call's first revision.
@@ -72,7 +75,7 @@ pub(super) async fn insert(tx: &mut Tx<'_>, calls: &[CallIndexEntry]) -> Result<
     let upsert = by_engine(|dialect| {
         format!(
             "INSERT INTO latest_calls SELECT k.*, 0, 0 FROM {} WHERE true ON CONFLICT (session_id) DO UPDATE
-             SET call_id = excluded.call_id, digest = excluded.digest, is_awaited = 0, reported_at = 0",
+             SET call_id = excluded.call_id, digest = excluded.digest",
             dialect.list_table(1, "session_id, call_id, digest")
         )
     });
@@ -128,33 +131,45 @@ pub(crate) async fn identical_calls(
     decode(&select.bind(digest).bind(limit).read(engine).await?, |row| row.get("call_id"))
 }
 
-pub(crate) async fn latest(
+/// A caller's calls with a digest: those that are open, `unknown` or awaited, and then the newest others.
+pub(crate) async fn identical_calls_of(
     engine: &Engine,
-    session_id: Uuid,
-) -> Result<Option<LatestSessionCall>, StoreError> {
-    let select =
-        sql("SELECT call_id, digest, is_awaited, reported_at FROM latest_calls WHERE session_id = $1");
-    let Some(row) = select.bind(session_id).read_one(engine).await? else { return Ok(None) };
-    Ok(Some(LatestSessionCall {
-        id: row.get("call_id")?,
-        digest: row.get("digest")?,
-        is_awaited: row.get("is_awaited")?,
-        reported_at: row.get("reported_at")?,
-    }))
+    digest: Uuid,
+    caller: &str,
+    limit: usize,
+) -> Result<Vec<Uuid>, StoreError> {
+    const SQL: &str = "SELECT d.call_id
+        FROM (SELECT call_id, created_at FROM call_digests WHERE digest = $1 ORDER BY created_at DESC LIMIT $2) d
+            JOIN action_calls c ON c.call_id = d.call_id LEFT JOIN call_reports r ON r.call_id = d.call_id
+        WHERE c.caller = $3
+        ORDER BY (c.state IN ('awaiting_approval', 'waiting', 'running', 'unknown')
+            OR (r.call_id IS NOT NULL AND r.reported_at IS NULL)) DESC, d.created_at DESC
+        LIMIT $4";
+    let select = sql(SQL).bind(digest).bind(IDENTICAL_CALLS_MAX).bind(caller).bind(limit);
+    decode(&select.read(engine).await?, |row| row.get("call_id"))
 }
 
-/// Records whether a response left the call open, so that the client still awaits its outcome. Does nothing
-/// if the session has a later call.
-pub(crate) async fn set_awaited(
-    engine: &Engine,
-    session_id: Uuid,
-    call_id: Uuid,
-    is_awaited: bool,
-    now: Timestamp,
-) -> Result<(), StoreError> {
-    const SQL: &str = "UPDATE latest_calls SET is_awaited = $3, reported_at = $4
-        WHERE session_id = $1 AND call_id = $2 AND is_awaited <> $3";
-    let reported_at = if is_awaited { 0 } else { now.micros() };
-    let update = sql(SQL).bind(session_id).bind(call_id).bind(i64::from(is_awaited)).bind(reported_at);
-    update.autocommit(engine).await.map(drop)
+/// A credential's latest call to a server.
+pub(crate) async fn latest(engine: &Engine, session_id: Uuid) -> Result<Option<Uuid>, StoreError> {
+    let select = sql("SELECT call_id FROM latest_calls WHERE session_id = $1").bind(session_id);
+    select.read_one(engine).await?.map(|row| row.get("call_id")).transpose()
+}
+
+pub(crate) async fn report(engine: &Engine, call_id: Uuid) -> Result<CallReport, StoreError> {
+    let select = sql("SELECT reported_at FROM call_reports WHERE call_id = $1").bind(call_id);
+    let Some(row) = select.read_one(engine).await? else { return Ok(CallReport::Immediate) };
+    Ok(row.get::<Option<Timestamp>>("reported_at")?.map_or(CallReport::Awaited, CallReport::ReportedAt))
+}
+
+/// Records that a response left the call open.
+pub(crate) async fn mark_awaited(engine: &Engine, call_id: Uuid) -> Result<(), StoreError> {
+    const SQL: &str = "INSERT INTO call_reports VALUES ($1, NULL)
+        ON CONFLICT (call_id) DO UPDATE SET reported_at = NULL WHERE call_reports.reported_at IS NOT NULL";
+    sql(SQL).bind(call_id).autocommit(engine).await.map(drop)
+}
+
+/// Records that a response has the outcome of the call, if it was awaited.
+pub(crate) async fn mark_reported(engine: &Engine, call_id: Uuid, now: Timestamp) -> Result<(), StoreError> {
+    let update = sql("UPDATE call_reports SET reported_at = $2 WHERE call_id = $1 AND reported_at IS NULL");
+    update.bind(call_id).bind(now.micros()).autocommit(engine).await.map(drop)
 }

@@ -21,7 +21,7 @@ use super::mcp_results::{result_of, task_of};
 use crate::tools::AgentToolService;
 use crate::tools::named::NamedActionRequest;
 
-const KEY_DESCRIPTION: &str = "Optional. Without it, repeating your latest request returns the status of that call. A new key, \
+const KEY_DESCRIPTION: &str = "Optional. Without it, repeating a recent request returns the status of that call. A new key, \
     such as refund-order-17, performs the operation again, and repeating a key returns its call.";
 /// How long after a request arrives the server stops waiting for the action's receiver.
 const WAIT_TIME: Duration = Duration::from_millis(2_300);
@@ -65,12 +65,11 @@ impl ActionTools {
         arguments: JsonObject,
         supports_tasks: bool,
     ) -> Result<CallToolResponse, ErrorData> {
-        let has_key = arguments.get(KEY_ARGUMENT).and_then(Value::as_str).is_some_and(|key| !key.is_empty());
         let problem = match self.submit(name, arguments, supports_tasks).await {
             Ok(call) if supports_tasks && call.state.is_open() => {
                 return Ok(CallToolResponse::Task(CreateTaskResult::new(task_of(&call).task)));
             }
-            Ok(call) => return Ok(result_of(&call, has_key).into()),
+            Ok(call) => return Ok(result_of(&call).into()),
             Err(CallError::NotFound(_)) => {
                 return Err(ErrorData::invalid_params(format!("unknown tool `{name:.64}`"), None));
             }

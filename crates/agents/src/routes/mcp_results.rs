@@ -1,20 +1,45 @@
-//! Formats a named action call for a language model: the call as JSON, with advice on what to do next.
+//! Formats a named action call for a language model.
 //!
+//! A plain success is the receiver's own result. Anything else is the call as JSON, with advice on what to do next.
 //! Some frameworks show only the first content block, and others only the structured content, so each of them has everything.
 
 use bowline_causation::calls::{CallState, KEY_ARGUMENT, NamedActionCall, polling_key};
-use rmcp::model::{CallToolResult, ContentBlock, DetailedTask, Task, TaskPayload, TaskStatus};
+use rmcp::model::{CallToolResult, ContentBlock, DetailedTask, MetaObject, Task, TaskPayload, TaskStatus};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 const TASK_POLL_MS: u64 = 1_000;
 const APPROVAL_POLL_MS: u64 = 5_000;
 
-/// Builds the MCP tool result for a call. `has_key` says whether the request had an idempotency key.
-pub(super) fn result_of(call: &NamedActionCall, has_key: bool) -> CallToolResult {
+const CALL_ID_META: &str = "bowline/call-id";
+
+/// Builds the MCP tool result for a call.
+pub(super) fn result_of(call: &NamedActionCall) -> CallToolResult {
+    let meta = [(CALL_ID_META.to_owned(), json!(call.id))];
+    let result = receiver_result(call).unwrap_or_else(|| result_with_advice(call));
+    result.with_meta(Some(MetaObject(meta.into_iter().collect())))
+}
+
+/// The receiver's own result, if there is nothing else that the model must know.
+fn receiver_result(call: &NamedActionCall) -> Option<CallToolResult> {
+    let is_plain = call.state == CallState::Succeeded && !(call.joined || call.replayed || call.result_truncated);
+    let value = call.result.as_ref().filter(|value| is_plain && *value != "")?;
+    if call.action_type == "mcp" {
+        // The server's `_meta` and result type describe its session with the node, so they are not passed on.
+        let received = CallToolResult::deserialize(value).ok()?;
+        let mut result = CallToolResult::success(received.content);
+        result.structured_content = received.structured_content;
+        return Some(result);
+    }
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let mut result = CallToolResult::success(vec![ContentBlock::text(text)]);
+    result.structured_content = value.is_object().then(|| value.clone());
+    Some(result)
+}
+
+fn result_with_advice(call: &NamedActionCall) -> CallToolResult {
     let mut value = json!(call);
-    let advice: Vec<String> =
-        [deduplication_note(call), next_step(call, has_key)].into_iter().flatten().collect();
+    let advice: Vec<String> = [deduplication_note(call), next_step(call)].into_iter().flatten().collect();
     if !advice.is_empty() {
         value["advice"] = advice.join(" ").into();
     }
@@ -44,7 +69,7 @@ pub(super) fn task_of(call: &NamedActionCall) -> DetailedTask {
         // An MCP task fails only on a protocol error, so a rejected or failed call is reported as the result
         // of a completed task.
         _ => TaskPayload::Completed {
-            result: json!(result_of(call, false)).as_object().cloned().unwrap_or_default(),
+            result: json!(result_of(call)).as_object().cloned().unwrap_or_default(),
         },
     };
     DetailedTask::new(task.with_status_message(status(call)).with_poll_interval_ms(interval_ms), payload)
@@ -80,13 +105,13 @@ fn status(call: &NamedActionCall) -> &'static str {
     }
 }
 
-fn next_step(call: &NamedActionCall, has_key: bool) -> Option<String> {
+fn next_step(call: &NamedActionCall) -> Option<String> {
     let again = format!("send the request with a new {KEY_ARGUMENT}");
     let step = match call.state {
         state if state.is_open() && call.joined => {
-            format!("{} For a second effect, {again}.", how_to_poll(call, has_key))
+            format!("{} For a second effect, {again}.", how_to_poll(call))
         }
-        state if state.is_open() => how_to_poll(call, has_key),
+        state if state.is_open() => how_to_poll(call),
         CallState::Succeeded if call.joined || call.replayed => format!("For a second effect, {again}."),
         CallState::Succeeded => return None,
         CallState::Unknown => {
@@ -98,20 +123,9 @@ fn next_step(call: &NamedActionCall, has_key: bool) -> Option<String> {
     Some(format!("{} {step}", status(call)))
 }
 
-fn how_to_poll(call: &NamedActionCall, has_key: bool) -> String {
+fn how_to_poll(call: &NamedActionCall) -> String {
     let key = polling_key(call.id);
-    if has_key {
-        format!("To get its outcome, repeat the request later with the same {KEY_ARGUMENT} and arguments.")
-    } else if call.read_only {
-        format!(
-            "To get its outcome, repeat the request later with the same arguments and {KEY_ARGUMENT} \"{key}\"."
-        )
-    } else {
-        format!(
-            "To get its outcome, repeat the request later with the same arguments. If you make any other call first, add \
-             {KEY_ARGUMENT} \"{key}\", or it will be a second call."
-        )
-    }
+    format!("To get its outcome, repeat the request later with the same arguments and {KEY_ARGUMENT} \"{key}\".")
 }
 
 /// The images, audio and resources in an MCP tool's result, which a model cannot read as JSON. Its text is in `result`.

@@ -14,7 +14,7 @@ assert.ok(tools.find((tool) => tool.name === "files_read_text_file").inputSchema
 async function read(path) {
   for (;;) {
     const result = await client.callTool({ name: "files_read_text_file", arguments: { path, idempotency_key: path } });
-    if (!["waiting", "running"].includes(result.structuredContent.state)) return result;
+    if (!["waiting", "running"].includes(result.structuredContent?.state)) return result;
   }
 }
 

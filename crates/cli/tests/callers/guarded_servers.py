@@ -66,6 +66,8 @@ async def edit_with_a_model() -> None:
 async def finish(client: Any, tool: str, **arguments: Any) -> Any:
     deadline = Deadline(tool)
     arguments.update(repo_path=REPOSITORY, idempotency_key=tool)
+    await client.call_tool(tool, arguments)
+    # A repeated key returns the whole call, where a plain success would be only the server's result.
     call = (await client.call_tool(tool, arguments)).structured_content
     if call["state"] == "awaiting_approval":
         approve(call["approval_id"])

@@ -27,8 +27,7 @@ def call(org: Organization, name: str, key: str, **arguments: Any) -> Any:
     return response["data"]
 
 
-def use_tool(org: Organization, name: str, **arguments: Any) -> str:
-    """Calls a tool as a model does, and returns the text that the model reads."""
+def tool_result(org: Organization, name: str, **arguments: Any) -> Any:
     message = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": name, "arguments": arguments}}
     headers = {
         "X-API-Key": ADMIN_KEY,
@@ -38,19 +37,24 @@ def use_tool(org: Organization, name: str, **arguments: Any) -> str:
     }
     request = urllib.request.Request(f"{org.site.url}/api/v1/mcp", json.dumps(message).encode(), headers)
 
-    def attempt() -> str | None:
+    def attempt() -> Any:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
             body = response.read().decode()
         events = [line.removeprefix("data: ") for line in body.splitlines() if line.startswith("data: {")]
-        text: str = json.loads(events[-1] if events else body)["result"]["content"][0]["text"]
-        return None if "repeat exactly the same request" in text else text
+        result = json.loads(events[-1] if events else body)["result"]
+        return None if "repeat exactly the same request" in result["content"][0]["text"] else result
 
-    return str(until(f"a response of {name}", attempt))
+    return until(f"a response of {name}", attempt)
+
+
+def use_tool(org: Organization, name: str, **arguments: Any) -> str:
+    """Calls a tool as a model does, and returns the text that the model reads."""
+    return str(tool_result(org, name, **arguments)["content"][0]["text"])
 
 
 def keyless(org: Organization, name: str, amount: int, state: str) -> Any:
     """Makes a call without a key, and polls until the model has seen its end."""
-    made = json.loads(use_tool(org, name, amount=amount))
+    made = {"id": tool_result(org, name, amount=amount)["_meta"]["bowline/call-id"]}
     ends(org, made, state)
     return json.loads(use_tool(org, name, amount=amount, idempotency_key=f"bowline-call-{made['id']}"))
 
@@ -96,7 +100,8 @@ def episode_alone_a_restore_repeats_no_call_without_a_key(org: Organization) -> 
     org.apply(mcp_servers=[{**guarded, "tools": {"mail": "allow"}}])
     keyless(org, "shop_mail", 1, "succeeded")
     org.site.back_up()
-    lost = [keyless(org, "shop_mail", amount, "succeeded") for amount in (2, 3, 1)]
+    lost = [keyless(org, "shop_mail", amount, "succeeded") for amount in (2, 3)]
+    check("Nothing was sent" in use_tool(org, "shop_mail", amount=1), "an ambiguous repetition was accepted")
     # The first request is rejected, so only the second one is in the send log.
     for decision, state in ((REJECT, "rejected"), (APPROVE, "succeeded")):
         payment = json.loads(use_tool(org, "shop_pay", amount=9))
@@ -108,7 +113,7 @@ def episode_alone_a_restore_repeats_no_call_without_a_key(org: Organization) -> 
     yield
     polled = use_tool(org, "shop_mail", amount=2, idempotency_key=f"bowline-call-{lost[0]['id']}")
     check("may have taken effect" in polled, f"a lost call is reported as absent: {polled}")
-    for amount in (3, 1, 2):
+    for amount in (3, 2):
         keyless(org, "shop_mail", amount, "unknown")
     repeated = json.loads(use_tool(org, "shop_pay", amount=9))
     check("may have taken effect" in repeated["advice"], f"the model is not warned: {repeated}")

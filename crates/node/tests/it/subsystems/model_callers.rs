@@ -19,7 +19,9 @@ use super::receiver::RecordingHttpReceiver;
 use super::rig::{InProcessTestNode, NodeTestClient, NodeTestResponse, run, text, until};
 
 on_both_stores! {
-    keyless_call_deduplicates_only_against_the_latest_call,
+    repeated_success_is_joined_or_needs_a_key,
+    interleaved_conversations_pay_once_each,
+    plain_success_is_the_receivers_result,
     keyless_deduplication_is_scoped_to_the_mcp_server,
     failed_and_old_calls_are_excluded_from_deduplication,
     repeated_keyless_call_returns_the_outcome_of_a_delayed_call,
@@ -62,18 +64,36 @@ pub(super) async fn start_two_nodes(
     (rigs, clients)
 }
 
-/// Returns the call in the first content block. Like a model, it repeats a request that the node was too slow to accept.
-async fn call_tool(client: &NodeTestClient, name: &str, arguments: Value) -> Value {
+/// Like a model, repeats a request that the node was too slow to accept.
+async fn tool_result(client: &NodeTestClient, name: &str, arguments: Value) -> Value {
     let mut result = Value::Null;
     until(async || {
         result = mcp(client, "tools/call", json!({ "name": name, "arguments": arguments })).await;
         !text(&result["content"][0]["text"]).contains("repeat exactly the same request")
     })
     .await;
+    result
+}
+
+/// Returns the call in the first content block. The result of a plain success is put into that form.
+async fn call_tool(client: &NodeTestClient, name: &str, arguments: Value) -> Value {
+    let result = tool_result(client, name, arguments).await;
     let first = text(&result["content"][0]["text"]);
-    let call = bowline_types::json_value(&first).unwrap_or_else(|_| panic!("{result}"));
-    assert_eq!(call, result["structuredContent"]);
-    call
+    let shown = bowline_types::json_value(&first).unwrap_or_else(|_| panic!("{result}"));
+    assert_eq!(shown, result["structuredContent"]);
+    if shown.get("state").is_some() {
+        return shown;
+    }
+    json!({ "id": result["_meta"]["bowline/call-id"], "state": "succeeded", "result": shown })
+}
+
+/// Asserts that a keyless request is rejected as ambiguous. Returns the keys to read the result and to act again.
+async fn ambiguous_request(client: &NodeTestClient, name: &str, arguments: Value) -> [String; 2] {
+    let result = tool_result(client, name, arguments).await;
+    let message = text(&result["content"][0]["text"]);
+    assert!(result["isError"] == true && message.starts_with("Nothing was sent"), "{result}");
+    let keys: Vec<String> = message.split('"').skip(1).step_by(2).map(str::to_owned).collect();
+    keys.try_into().unwrap()
 }
 
 /// Makes a tool call, and returns its ID once the client knows its outcome.
@@ -121,7 +141,7 @@ async fn backdate_call(database: &TestDatabase, rig: &InProcessTestNode, id: &st
     let changed = text(&rig.finished_call(id).await["updated_at"]);
     let update = format!(
         r#"UPDATE action_calls SET details = replace(details, '"updated_at":"{changed}"', '"updated_at":"2020-01-01T00:00:00Z"');
-           UPDATE latest_calls SET reported_at = 0"#
+           UPDATE call_reports SET reported_at = 1 WHERE reported_at IS NOT NULL"#
     );
     database.execute(&update).await;
     assert!(text(&rig.finished_call(id).await["updated_at"]).starts_with("2020"));
@@ -137,7 +157,50 @@ fn reviewed_definition() -> Value {
     json!({ "secrets": {}, "approval": { "role": "APPROVER" } })
 }
 
-async fn keyless_call_deduplicates_only_against_the_latest_call(database: Arc<TestDatabase>) {
+async fn interleaved_conversations_pay_once_each(database: Arc<TestDatabase>) {
+    let rig = start_with_reviewer(&database).await;
+    let receiver = RecordingHttpReceiver::start().await;
+    rig.define_action("refund", &receiver.url(), reviewed_definition()).await;
+    let refund = async |order: &str| call_tool(&rig.admin, "refund", json!({ "order": order })).await;
+
+    let ids = [text(&refund("a").await["id"]), text(&refund("b").await["id"])];
+    for _ in 0..2 {
+        for (order, id) in ["a", "b"].into_iter().zip(&ids) {
+            let polled = refund(order).await;
+            assert_eq!(polled["id"], *id);
+            assert!(text(&polled["advice"]).contains(&format!("bowline-call-{id}")), "{polled}");
+        }
+    }
+    for id in &ids {
+        approve(&rig, id).await;
+        rig.finished_call(id).await;
+    }
+    for (order, id) in ["a", "b"].into_iter().zip(&ids) {
+        let polled = refund(order).await;
+        assert_eq!(polled["id"], *id);
+        assert_eq!(polled["state"], "succeeded");
+    }
+    assert_eq!(receiver.count(), 2);
+    rig.stop().await;
+}
+
+async fn plain_success_is_the_receivers_result(database: Arc<TestDatabase>) {
+    let rig = InProcessTestNode::start(&database).await;
+    let receiver = RecordingHttpReceiver::start().await;
+    rig.define_action("read", &receiver.url(), json!({ "read_only": true })).await;
+    let mut result = Value::Null;
+    until(async || {
+        result = tool_result(&rig.admin, "read", json!({})).await;
+        !matches!(result["structuredContent"]["state"].as_str(), Some("waiting" | "running"))
+    })
+    .await;
+    assert_eq!(result["content"], json!([{ "type": "text", "text": r#"{"received":true}"# }]));
+    assert_eq!(result["structuredContent"], json!({ "received": true }));
+    assert_eq!(rig.finished_call(&text(&result["_meta"]["bowline/call-id"])).await["state"], "succeeded");
+    rig.stop().await;
+}
+
+async fn repeated_success_is_joined_or_needs_a_key(database: Arc<TestDatabase>) {
     let rig = InProcessTestNode::start(&database).await;
     let receiver = RecordingHttpReceiver::start().await;
     rig.define_action("write", &receiver.url(), json!({})).await;
@@ -154,7 +217,10 @@ async fn keyless_call_deduplicates_only_against_the_latest_call(database: Arc<Te
     assert_eq!(receiver.count(), 1);
 
     call_until_finished(&rig, "write", json!({ "text": "b" })).await;
-    assert_ne!(call_until_finished(&rig, "write", json!({ "text": "a" })).await, first);
+    let [read, again] = ambiguous_request(&rig.admin, "write", json!({ "text": "a" })).await;
+    assert_eq!(call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": read })).await, first);
+    assert_eq!(receiver.count(), 2);
+    assert_ne!(call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": again })).await, first);
     call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": "again" })).await;
     assert_eq!(receiver.count(), 4);
 
@@ -193,8 +259,8 @@ async fn keyless_deduplication_is_scoped_to_the_mcp_server(database: Arc<TestDat
     call_until_finished(&rig, "mail", json!({})).await;
     assert_eq!(call_until_finished(&rig, "write", json!({})).await, first);
     call_until_finished(&rig, "remove", json!({})).await;
-    assert_ne!(call_until_finished(&rig, "write", json!({})).await, first);
-    assert_eq!(receiver.count(), 4);
+    ambiguous_request(&rig.admin, "write", json!({})).await;
+    assert_eq!(receiver.count(), 3);
     rig.stop().await;
 }
 
@@ -373,7 +439,7 @@ async fn mcp_tasks_track_the_state_of_open_calls(database: Arc<TestDatabase>) {
     rig.finished_call(&text(&task["taskId"])).await;
     let completed = request_with_task_support(&rig.admin, "tasks/get", task).await["result"].take();
     assert_eq!(completed["status"], "completed", "{completed}");
-    assert_eq!(completed["result"]["structuredContent"]["result"], json!({ "received": true }));
+    assert_eq!(completed["result"]["structuredContent"], json!({ "received": true }));
 
     let task = start(2).await;
     request_with_task_support(&rig.admin, "tasks/cancel", task.clone()).await;
