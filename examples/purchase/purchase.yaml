@@ -32,6 +32,7 @@ settings:
 actions:
   - name: pay
     action_type: call_contract
+    secrets: {}
     config: {contract: "acc://credits.acme", entry: mint, args: {to: "acc://supplier.acme", amount: "{{ amount }}"}}
     input_schema:
       type: object

@@ -1,7 +1,7 @@
-# The agent `support` can request a refund. Above 100, a person with the role FINANCE must approve it.
+# The agent `support` can request a refund. Once an order's refunds exceed 100, a person with the role FINANCE must approve.
 actions:
   - name: refund
-    description: Refunds an order. Amounts above 100 wait for a person's approval.
+    description: Refunds an order. Above 100 in total for one order, it waits for a person's approval.
     action_type: rest
     secrets: {key: "${PAY_KEY}"} # Encrypted, and shown to nobody.
     config:
@@ -11,7 +11,7 @@ actions:
       type: object
       required: [order, amount]
       additionalProperties: false
-      properties: {order: {type: string}, amount: {type: number, exclusiveMinimum: 0}}
+      properties: {order: {type: string, pattern: "^[a-z0-9-]+$"}, amount: {type: number, exclusiveMinimum: 0}}
     idempotent: true # The receiver deduplicates by Idempotency-Key.
-    approval: {role: FINANCE, when: {field: amount, op: gt, value: 100}}
+    approval: {role: FINANCE, when: {total: amount, per: [order], within: 365d, op: gt, value: 100}}
     callers: ["client:support"]

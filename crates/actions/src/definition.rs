@@ -21,8 +21,15 @@ pub(crate) const NAME_BYTES_MAX: usize = 64;
 pub(crate) const DESCRIPTION_BYTES_MAX: usize = 8_000;
 
 /// Settings of a trigger's action that have no meaning for a call.
-const TRIGGER_SETTINGS: [&str; 5] =
-    ["await_finality", "enabled", "ordering_key_template", "record_outcome", "retractions"];
+const TRIGGER_SETTINGS: [&str; 7] = [
+    "await_finality",
+    "enabled",
+    "idempotent",
+    "missing_fields",
+    "ordering_key_template",
+    "record_outcome",
+    "retractions",
+];
 
 /// The definition of a named action.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -37,8 +44,8 @@ pub(crate) struct NamedActionDefinition {
     /// As in a trigger. Templates read the arguments.
     #[schema(value_type = Object)]
     pub(crate) config: Map<String, Value>,
-    /// The secrets by name, which `config` inserts with `{{ secrets.NAME }}`. If it is present, even as empty, the rest of
-    /// `config` is public, and approvers and proofs show each call's whole request.
+    /// The secrets by name, which `config` inserts with `{{ secrets.NAME }}`. The rest of `config` is public, and approvers
+    /// and proofs show each call's whole request. It is required, even as empty, unless a stored action without it only loses callers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secrets: Option<BTreeMap<String, String>>,
     /// A JSON Schema for the arguments.
@@ -181,6 +188,14 @@ impl NamedActionDefinition {
                 _ => listed == caller,
             }
         })
+    }
+
+    /// Whether the only difference from `stored`, if any, is that callers were removed.
+    pub(crate) fn only_restricts(&self, stored: &Self) -> bool {
+        let keeps_callers = self.callers.iter().all(|caller| stored.callers.contains(caller));
+        keeps_callers
+            && Self { callers: stored.callers.clone(), clients: stored.clients.clone(), ..self.clone() }
+                == *stored
     }
 
     pub(crate) fn requires_approval(&self, arguments: &Value) -> bool {

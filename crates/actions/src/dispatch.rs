@@ -247,8 +247,8 @@ impl NamedActionService {
         let execution = GatedExecution { tenant_id: action.tenant_id, path, key: None, awaits_finality };
         match self.automation.admit(GatedEffect::Execution(execution)).await? {
             GateVerdict::Go(permit) => Ok(permit),
-            GateVerdict::Wait { interval, reason } => {
-                Err(DispatchBlocker::Wait(interval, CallProblem::new("NOT_FINAL", reason)))
+            GateVerdict::Wait { code, interval, reason } => {
+                Err(DispatchBlocker::Wait(interval, CallProblem::new(code, reason)))
             }
             GateVerdict::Stop(reason @ (StopReason::StoryCancelled | StopReason::Imported)) => {
                 Err(cancelled(CallProblem::new("CANCELLED", reason.to_string())))

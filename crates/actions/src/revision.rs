@@ -58,6 +58,14 @@ impl NamedActionService {
         let stored = stored.map(|stored| self.admin_view(stored));
         let is_changed = sealed.change != ActionConfigChange::Unchanged
             || stored.as_ref().is_none_or(|stored| stored.definition != definition);
+        let is_restricted = sealed.change == ActionConfigChange::Unchanged
+            && stored.as_ref().is_some_and(|stored| definition.only_restricts(&stored.definition));
+        // `secrets: {}` is never assumed, because a literal token in `config` would then be signed into proofs.
+        if definition.secrets.is_none() && !is_restricted {
+            let problem = "is required, so that approvers and proofs can show the whole request: move each credential \
+                           there and insert it with `{{ secrets.NAME }}`, or write `secrets: {}` if `config` has none";
+            return Err(CallError::invalid("secrets", problem));
+        }
         // Reviewers may have left since the rule was written, which must not prevent the rotation of a
         // secret.
         if stored.as_ref().is_none_or(|stored| stored.definition.approval != definition.approval) {

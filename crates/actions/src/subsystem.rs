@@ -15,7 +15,7 @@ use bowline_deliveries::{
 use bowline_http::LongPollLimit;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::async_trait;
-use bowline_store::continuity::CarryOverTable;
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{EncodedColumn, Migration};
 use bowline_subsystem::{BuiltSubsystem, Subsystem, SubsystemDependencies, SubsystemError, SubsystemTasks};
 
@@ -69,8 +69,25 @@ impl Subsystem for ActionsSubsystem {
         crate::tables::MIGRATIONS
     }
 
-    fn carried_tables(&self) -> &'static [CarryOverTable] {
-        crate::tables::access::CARRIED_TABLES
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[
+            RestoreRule::Carried(
+                &["named_actions", "organization_documents"],
+                crate::tables::access::CARRIED_TABLES,
+            ),
+            // The send log and the replaced store supply the evidence of later calls.
+            RestoreRule::Rewound(&[
+                "action_calls",
+                "lost_calls",
+                "call_senders",
+                "call_digests",
+                "call_reports",
+                "latest_calls",
+                "keyless_calls",
+                "call_totals",
+                "counted_calls",
+            ]),
+        ]
     }
 
     fn encoded_columns(&self) -> &'static [EncodedColumn] {

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::calls::{ACTION_INITIATOR, ActionCallService, CallApprovalService, HostedAgentDirectory};
 use crate::gate::EffectPermit;
+use crate::stop_marks::StopMarkCache;
 use crate::work::{StoryWorkItem, StoryWorkItemSource, WorkListPosition};
 use crate::{
     ActionError, ActionHandler, ActionKind, ActionRequest, CausationJournal, ErasedPayloadCopyRemover,
@@ -28,6 +29,7 @@ pub struct AutomationRegistry {
     journal: CausationJournal,
     ports: PortRegistry,
     entries: Arc<Mutex<AutomationEntries>>,
+    pub(crate) stop_marks: Arc<StopMarkCache>,
 }
 
 #[derive(Default)]
@@ -57,6 +59,13 @@ pub struct DeliveryStatus {
     pub state: &'static str,
     /// The last error, unless it has succeeded.
     pub error: Option<String>,
+}
+
+/// The inbound sources, whose event types only they may use.
+#[async_trait]
+pub trait InboundSigners: Send + Sync {
+    /// The agent that signs for each of an organization's sources, by the source's name.
+    async fn signers(&self, tenant_id: TenantId) -> Result<HashMap<String, AgentId>, StoreError>;
 }
 
 /// Finds delivery jobs, for as long as they are retained.
@@ -132,7 +141,12 @@ pub trait ContractChainFinality: fmt::Debug + Send + Sync {
 impl AutomationRegistry {
     /// An empty registry.
     pub fn new(line: bowline_event_log::EventLogHandle) -> Self {
-        Self { journal: CausationJournal::new(line), ports: PortRegistry::default(), entries: Arc::default() }
+        Self {
+            journal: CausationJournal::new(line),
+            ports: PortRegistry::default(),
+            entries: Arc::default(),
+            stop_marks: Arc::default(),
+        }
     }
 
     /// Registers the handler of an action.

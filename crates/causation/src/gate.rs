@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bowline_runtime::ErrorReasonCode;
 use bowline_store::{StoreError, StoredEvent};
-use bowline_types::{EventId, StreamId, TenantId, public_tenant};
+use bowline_types::{EventId, StreamId, TenantId, Timestamp, public_tenant};
 use serde::Deserialize;
 
 use crate::calls::EvmFinality;
-use crate::{ActionError, AutomationRegistry, CausedBy, names};
+use crate::{ActionError, AutomationRegistry, CausationJournal, CausedBy, names};
 
 /// The message for work that the cancellation of its story has ended.
 pub const STORY_IS_CANCELLED: &str = "its story was cancelled";
@@ -23,6 +23,8 @@ pub const STORY_IS_CANCELLED: &str = "its story was cancelled";
 const APPROVED: &str = "approval.approved";
 const CHAIN_FINALITY_POLL: Duration = Duration::from_millis(500);
 const EVM_FINALITY_POLL: Duration = Duration::from_secs(10);
+const ACCEPTANCE_POLL: Duration = Duration::from_secs(2);
+const NOT_FINAL: &str = "NOT_FINAL";
 
 /// A side effect that is about to happen because of earlier events, and that must pass the gate.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +70,8 @@ pub struct GatedDelivery<'a> {
     pub event_text: &'a str,
     /// Whether it is a native action, which also passes the gate as an [`GatedExecution`].
     pub is_native: bool,
+    /// Whether it sends a named call, which also passes the gate as an [`GatedExecution`].
+    pub is_call: bool,
     /// Whether it has been claimed before.
     pub is_repeated: bool,
     /// Whether an operator has retried it.
@@ -82,8 +86,10 @@ pub struct GatedDelivery<'a> {
 pub enum GateVerdict {
     /// The effect may happen now.
     Go(EffectPermit),
-    /// The effect's cause is not final yet. Check again later.
+    /// The effect's cause is not final yet, or a restore is not accepted yet. Check again later.
     Wait {
+        /// The stable code of the reason.
+        code: &'static str,
         /// How long to wait before checking again.
         interval: Duration,
         /// What the effect is waiting for.
@@ -132,6 +138,11 @@ struct ChainEvent {
     retracts: Option<EventId>,
 }
 
+#[derive(Deserialize)]
+struct SequencedEvent {
+    sequenced_at: Timestamp,
+}
+
 impl EffectPermit {
     /// A permit without a verdict. The argument states the reason at the call site.
     pub const fn exempt(_: GateExemption) -> Self {
@@ -162,7 +173,15 @@ impl AutomationRegistry {
     /// # Errors
     /// The store failed, so nothing is permitted.
     pub async fn admit(&self, effect: GatedEffect<'_>) -> Result<GateVerdict, StoreError> {
+        let is_held = self.journal().line().store.engine().continuity().holds_effects();
         let blocking_verdict = match effect {
+            GatedEffect::Execution(_) | GatedEffect::Delivery(_) if is_held => Some(GateVerdict::Wait {
+                code: "RESTORE_NOT_ACCEPTED",
+                interval: ACCEPTANCE_POLL,
+                reason:
+                    "the restore may have undone restrictions; check them, and run `bowline rewind accept`"
+                        .to_owned(),
+            }),
             GatedEffect::Execution(execution) => Box::pin(self.check_execution(execution)).await?,
             GatedEffect::Request { path } => Box::pin(self.check_retraction(path)).await?,
             GatedEffect::Delivery(delivery) => Box::pin(self.check_delivery(delivery)).await?,
@@ -207,17 +226,31 @@ impl AutomationRegistry {
         self.ignore_if_signed(blocking_verdict, tenant_id, key).await
     }
 
-    /// Returns the verdict that blocks a delivery, if any. The first attempt at a plain webhook needs no
-    /// store reads, because trigger matching cancels the waiting jobs of a retracted event.
+    /// Returns the verdict that blocks a delivery, if any. The first attempt at a plain webhook usually
+    /// needs no store reads, because trigger matching cancels the waiting jobs of a retracted event.
     async fn check_delivery(&self, delivery: GatedDelivery<'_>) -> Result<Option<GateVerdict>, StoreError> {
         let GatedDelivery { tenant_id, key, stream, event_id, is_native, awaits_finality, .. } = delivery;
         let journal = self.journal();
+        let marks = self.stop_marks.current(&journal.line().store.engine()).await?;
+        let may_be_imported = is_native || marks.has_import(stream);
         if stream.tenant_id == public_tenant() {
             if let Some(blocking_verdict) = self.check_chain_event(delivery).await? {
                 return Ok(Some(blocking_verdict));
             }
-        } else if is_native && !delivery.is_manual_retry && journal.is_imported(stream, event_id).await? {
+        } else if may_be_imported
+            && !delivery.is_manual_retry
+            && journal.is_imported(stream, event_id).await?
+        {
             return Ok(Some(GateVerdict::Stop(StopReason::Imported)));
+        }
+        let may_be_cancelled = delivery.is_repeated
+            || marks.cancelled_until(tenant_id).is_some_and(|until| {
+                let event = serde_json::from_str::<SequencedEvent>(delivery.event_text).ok();
+                event.is_none_or(|event| event.sequenced_at < until)
+            });
+        if !is_native && !delivery.is_call && may_be_cancelled && self.precedes_cancellation(delivery).await?
+        {
+            return Ok(Some(GateVerdict::Stop(StopReason::StoryCancelled)));
         }
         // A receiver acts on an approved request, so its causes are checked like those of a native action.
         // Other events only report what has happened.
@@ -234,6 +267,20 @@ impl AutomationRegistry {
         Ok(None)
     }
 
+    /// Whether a delivery's story was cancelled after its event. Later events are still delivered, because they
+    /// report the cancellation and its consequences.
+    async fn precedes_cancellation(&self, delivery: GatedDelivery<'_>) -> Result<bool, StoreError> {
+        let journal = self.journal();
+        let Some(event) = journal.line().store.event(delivery.stream, delivery.event_id).await? else {
+            return Ok(false);
+        };
+        let sequenced_at = event.receipt.sequenced_at;
+        let path = journal.path_to(delivery.tenant_id, event).await?;
+        let Some(first) = path.first() else { return Ok(false) };
+        let cancellation = journal.get(delivery.tenant_id, CausationJournal::cancellation_id(first)).await?;
+        Ok(cancellation.is_some_and(|cancellation| sequenced_at < cancellation.receipt.sequenced_at))
+    }
+
     /// Checks the event of a delivery that comes directly from a chain.
     async fn check_chain_event(
         &self,
@@ -248,7 +295,11 @@ impl AutomationRegistry {
         {
             if finality.final_height().await? < height {
                 let reason = format!("waiting for block {height} to become final");
-                return Ok(Some(GateVerdict::Wait { interval: CHAIN_FINALITY_POLL, reason }));
+                return Ok(Some(GateVerdict::Wait {
+                    code: NOT_FINAL,
+                    interval: CHAIN_FINALITY_POLL,
+                    reason,
+                }));
             }
             // The block that became final at that height may not be the one that contained the event.
             may_be_retracted = true;
@@ -271,7 +322,7 @@ impl AutomationRegistry {
         awaits_finality: bool,
     ) -> Result<Option<GateVerdict>, StoreError> {
         if awaits_finality && let Some(reason) = self.unfinalized_cause(path).await? {
-            return Ok(Some(GateVerdict::Wait { interval: EVM_FINALITY_POLL, reason }));
+            return Ok(Some(GateVerdict::Wait { code: NOT_FINAL, interval: EVM_FINALITY_POLL, reason }));
         }
         self.check_retraction(path).await
     }

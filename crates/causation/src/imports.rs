@@ -1,4 +1,4 @@
-//! Marks imported events as history, whose native actions have already run elsewhere.
+//! Marks imported events as history, whose actions have already run elsewhere.
 //!
 //! An import is announced before its first event. It covers the events that its stream receives afterwards and that were
 //! created no later than its newest one, so live traffic continues and an interrupted import needs no cleanup.
@@ -19,6 +19,11 @@ pub fn is_imported_history(event: &StoredEvent) -> bool {
         || event.envelope.stream.store_id == names::IMPORTS_STORE
 }
 
+/// The name of the shared record with the last block of an EVM chain that is history, and so matches no trigger.
+pub fn chain_history_record(stream: StreamId) -> String {
+    format!("chain_history/{stream}")
+}
+
 #[derive(Serialize, Deserialize)]
 struct ImportAnnouncement {
     after_sequence: u64,
@@ -35,6 +40,7 @@ impl CausationJournal {
         stream: StreamId,
         created_until: Timestamp,
     ) -> Result<(), ActionError> {
+        self.mark_import(stream).await?;
         let after_sequence = self.line().store.head(stream).await?.map_or(0, |head| head.head);
         let created_until = created_until.min(self.line().clock.now());
         let note = NewJournalEvent {

@@ -342,7 +342,7 @@ impl CausationJournal {
         }
     }
 
-    async fn submit(&self, new: NewJournalEvent) -> Result<NodeEventOutcome, ActionError> {
+    async fn submit(&self, mut new: NewJournalEvent) -> Result<NodeEventOutcome, ActionError> {
         let line = self.line();
         let sequencer = line.current_signer();
         let signer = new.signer;
@@ -355,6 +355,11 @@ impl CausationJournal {
                 )));
             }
         };
+        if signer == names::JOURNAL_SIGNER
+            && (new.event_type.starts_with(names::ACTION_PREFIX) || new.event_type == names::MESSAGE_ISSUED)
+        {
+            new.payload["salt"] = crate::payload_salt(&sequencer.key, new.event_id).into();
+        }
         let draft = Draft {
             stream: new.stream,
             event_id: new.event_id,

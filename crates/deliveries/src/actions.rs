@@ -39,7 +39,7 @@ use bowline_outbound::programs::AllowedPrograms;
 use bowline_outbound::references::DeclaredSecrets;
 use bowline_outbound::renderer::TemplateRenderer;
 use bowline_outbound::settings::{
-    AWAIT_FINALITY, DEADLINE, RECORD_OUTCOME, SettingsReader, expressions_memory_bytes,
+    AWAIT_FINALITY, DEADLINE, MISSING_FIELDS, RECORD_OUTCOME, SettingsReader, expressions_memory_bytes,
 };
 use bowline_outbound::template::AllowedTemplateVariables;
 use bowline_outbound::timing::DeliveryTiming;
@@ -54,6 +54,7 @@ pub(crate) use self::action::{ACTION_TYPES, SendableAction, SendableActionResult
 pub use self::destination::masked_destination;
 use self::endpoint::opaque_endpoint_name;
 pub(crate) use self::endpoint::{chat_endpoint_name, endpoint_name};
+use self::named::DecryptedActionConfig;
 pub use self::named::{
     ActionConfigChange, NamedActionSettingsProcessor, SealedAction, SubmittedActionSettings, conceal_config,
 };
@@ -147,12 +148,8 @@ impl ActionExecutor {
     /// Builds a sendable action from an organization's stored record, decrypting its secrets.
     pub(crate) fn load_action(&self, tenant_id: TenantId, record: &ActionRecord) -> SendableActionResult {
         let open = self.decrypt_config(tenant_id, record)?;
-        let built = self.build(
-            tenant_id,
-            &record.action_type,
-            &open.sendable_config()?,
-            AllowedTemplateVariables::Stored,
-        );
+        let sendable = open.sendable_config()?;
+        let built = self.build(tenant_id, &record.action_type, &sendable, AllowedTemplateVariables::Stored);
         let mut action = built.map_err(|problems| {
             // The node's settings may now forbid something that they allowed when the action was saved.
             AttemptFailure::caused_by_action(
@@ -160,12 +157,14 @@ impl ActionExecutor {
                 FieldProblem::format_list(&problems),
             )
         })?;
-        if let Some(declared) = open.declared {
+        if !record.is_named() {
+            self.add_trigger_secrets(&mut action, sendable, open.declared.unwrap_or_default());
+        } else if let Some(declared) = open.declared {
             action.endpoint = self.endpoint(&action.kind, &open.config);
             action.echoed_secrets =
                 ResponseSecretMasker::new(declared.0.values().map(|secret| secret.as_str()));
             action.declared_secrets = declared;
-        } else if record.is_named() {
+        } else {
             // Hide the URL's path: every reader sees the names of circuit breakers, and the path may contain
             // an undeclared secret.
             action.endpoint = opaque_endpoint_name(&action.destination, &action.endpoint);
@@ -185,7 +184,26 @@ impl ActionExecutor {
         config: &Map<String, Value>,
         names: AllowedTemplateVariables<'_>,
     ) -> Result<Arc<SendableAction>, Vec<FieldProblem>> {
-        self.build(tenant_id, kind, config, names).map(Arc::new)
+        let (mut sendable, secrets) = DecryptedActionConfig::validate_for_trigger(kind, config.clone())
+            .map_err(|problem| vec![problem])?;
+        sendable.entry(MISSING_FIELDS).or_insert(Value::Null);
+        let mut action = self.build(tenant_id, kind, &sendable, names)?;
+        self.add_trigger_secrets(&mut action, sendable, secrets);
+        Ok(Arc::new(action))
+    }
+
+    /// Gives a trigger's action its declared secrets, and masks them in responses together with its other ones.
+    fn add_trigger_secrets(
+        &self,
+        action: &mut SendableAction,
+        mut config: Map<String, Value>,
+        declared: DeclaredSecrets,
+    ) {
+        let literal = extract_secrets(&mut config);
+        let of_node = self.telegram.bot_token.as_ref().map(Secret::reveal);
+        let secrets = literal.values().chain(declared.0.values()).map(|secret| secret.as_str());
+        action.echoed_secrets = ResponseSecretMasker::new(secrets.chain(of_node));
+        action.declared_secrets = declared;
     }
 
     fn build(
@@ -203,10 +221,10 @@ impl ActionExecutor {
             .or_else(|| kind.timing().and_then(DeliveryTiming::attempts));
         let destination = self.destination(&kind);
         let endpoint = self.endpoint(&kind, config);
-        let taken_out = extract_secrets(&mut config.clone());
-        let of_node = self.telegram.bot_token.as_ref().map(Secret::reveal);
-        let echoed =
-            ResponseSecretMasker::new(taken_out.values().map(|secret| secret.as_str()).chain(of_node));
+        let is_payment = kind.native().is_some_and(|native| native.kind == ActionKind::CallContract);
+        // MCP has no standard way to recognize a repeated call.
+        let is_repeatable = !matches!(kind, ActionChannelKind::Mcp(_))
+            || config.get("idempotent") == Some(&Value::Bool(true));
         let is_enabled = config.get("enabled") != Some(&Value::Bool(false));
         let deadline = config.get(DEADLINE).and_then(Value::as_u64).map(Duration::from_secs);
         Ok(SendableAction {
@@ -215,11 +233,13 @@ impl ActionExecutor {
             endpoint,
             is_enabled,
             payload_use,
-            awaits_finality: config.get(AWAIT_FINALITY) == Some(&Value::Bool(true)),
+            awaits_finality: config.get(AWAIT_FINALITY).and_then(Value::as_bool).unwrap_or(is_payment),
+            requires_fields: config.get(MISSING_FIELDS).is_some_and(|choice| choice != "empty"),
+            is_repeatable,
             records_outcome: config.get(RECORD_OUTCOME) == Some(&Value::Bool(true)),
             deadline,
             attempts_max,
-            echoed_secrets: echoed,
+            echoed_secrets: ResponseSecretMasker::new(std::iter::empty()),
             expressions_bytes: expressions_memory_bytes(config),
             declared_secrets: DeclaredSecrets::default(),
             oauth: OAuthClient::from_validated_config(
@@ -325,7 +345,7 @@ impl ActionExecutor {
                     .into()
             }
         };
-        action.echoed_secrets.mask_outcome(outcome)
+        action.without_unsafe_retry(action.echoed_secrets.mask_outcome(outcome))
     }
 
     /// Waits until the rate limit of the action's endpoint permits a request. Returns an outcome instead if

@@ -49,6 +49,7 @@ pub use bowline_outbound::mcp::McpTool;
 pub use bowline_outbound::owner::{JobOwner, OwnerKind};
 pub use bowline_outbound::problem::FieldProblem;
 pub use bowline_outbound::request_view::RequestView;
+pub use bowline_outbound::settings::MISSING_FIELDS;
 pub use bowline_outbound::signature::{ReceivedWebhook, new_signing_secret};
 pub use bowline_outbound::template::AllowedTemplateVariables;
 pub use config::Config;

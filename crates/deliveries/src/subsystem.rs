@@ -11,6 +11,7 @@ use std::time::Duration;
 use bowline_causation::DeliveryIndex;
 use bowline_outbound::guard::SimulatedTransport;
 use bowline_runtime::{Clock, Fact, NamedFinding, TraceContext, async_trait, parse_secrets_key};
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{
     Diagnostics, EncodedColumn, Engine, EventLogStore, Migration, StoreError, StoreSnapshot, is_json,
 };
@@ -172,6 +173,20 @@ impl Subsystem for DeliverySubsystem {
 
     fn migrations(&self) -> &'static [Migration] {
         MIGRATIONS.migrations
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        // A job that runs again has the same ID, and follows its owner's carried-over state.
+        &[RestoreRule::Rewound(&[
+            "action_jobs",
+            "job_tags",
+            "action_results",
+            "circuit_breaker_state",
+            "destination_breakers",
+            "event_traces",
+            "job_order",
+            "partial_emails",
+        ])]
     }
 
     fn key_files(&self) -> &'static [&'static str] {

@@ -112,6 +112,9 @@ impl DeliveryService {
         if tester == ActionAuthor::Writer || author == ActionAuthor::Writer {
             protected = Some(Arc::new(self.0.read_protection(tenant_id).await?));
         }
+        let mut options = action.as_ref().map(|action| action.template_options()).unwrap_or_default();
+        // The example has none of the organization's own fields.
+        options.requires_fields &= event.is_some();
         let example = || self.0.owners.get(&owner.kind).map_or_else(|| json!({}), |o| o.example_event());
         let mut record = self.test_job(tenant_id, owner, &event.unwrap_or_else(example));
         if let Ok(action) = &action
@@ -121,7 +124,7 @@ impl DeliveryService {
         }
         let job_id = record.job.job_id;
         let since = Instant::now();
-        let input = job_input::attempt_input(&record, owner, &owner_name, self.0.clock.now());
+        let input = job_input::attempt_input(&record, owner, &owner_name, options, self.0.clock.now());
         let input = input.map(|input| AttemptInput { protected, ..input });
         let outcome = match (&action, &input) {
             (Ok(action), Ok(input)) => {

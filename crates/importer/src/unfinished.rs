@@ -28,7 +28,7 @@ pub async fn accept_unfinished(engine: &Engine) -> Result<(), StoreError> {
     for (name, _) in shared_records::list(engine, PREFIX).await? {
         set(engine, &name, NO).await?;
     }
-    Ok(())
+    bowline_store::imported_streams::clear(engine).await
 }
 
 pub(crate) async fn mark(

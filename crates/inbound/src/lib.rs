@@ -9,6 +9,7 @@
 #[cfg(not(test))]
 extern crate bowline_route_macros as utoipa;
 
+mod carry;
 mod dead_letters;
 mod formats;
 pub mod responses;

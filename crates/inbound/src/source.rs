@@ -53,10 +53,16 @@ impl InboundSourceRecord {
         EventId::new(Uuid::new_v5(&self.agent_id().uuid(), name.as_bytes()))
     }
 
-    pub(crate) fn draft(&self, message: InboundMessage, agent_key_id: u32, now: Timestamp) -> Draft {
+    pub(crate) fn draft(
+        &self,
+        message: InboundMessage,
+        (key, agent_key_id): (&SecretKey, u32),
+        now: Timestamp,
+    ) -> Draft {
         let event_id = self.event_id(&message);
         let InboundMessage { id, event_type, subject, body, .. } = message;
-        let origin = json!({ "source": self.name, "format": self.format, "id": id, "signed_by": "node" });
+        let salt = bowline_causation::payload_salt(key, event_id);
+        let origin = json!({ "source": self.name, "format": self.format, "id": id, "signed_by": "node", "salt": salt });
         Draft {
             stream: self.stream,
             event_id,

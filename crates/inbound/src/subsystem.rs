@@ -2,17 +2,21 @@
 //!
 //! It has no settings or key file of its own. It reuses the key that encrypts the secrets of trigger actions.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::Router;
+use bowline_causation::InboundSigners;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{NamedFinding, async_trait, parse_secrets_key};
-use bowline_store::Migration;
+use bowline_store::continuity::RestoreRule;
+use bowline_store::{Engine, Migration, StoreError};
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,
 };
-use bowline_types::Secret;
+use bowline_types::{AgentId, Secret, TenantId};
 
+use crate::carry::{SOURCES, SourceCarryOver};
 use crate::dead_letters::{CHECKS, failing_sources};
 use crate::routes::{InboundRoutes, routes};
 use crate::source::InboundSecretsKey;
@@ -46,6 +50,10 @@ impl Subsystem for InboundSubsystem {
         tables::MIGRATIONS
     }
 
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[RestoreRule::Carried(&["inbound_sources"], &[SOURCES])]
+    }
+
     fn openapi_fragment(&self) -> Option<OpenApiFragment> {
         Some(
             OpenApiFragment::embedded(NAME, include_str!("../openapi.json"))
@@ -70,8 +78,11 @@ impl Subsystem for InboundSubsystem {
         &self,
         dependencies: &SubsystemDependencies<'_>,
     ) -> Result<BuiltSubsystem, SubsystemError> {
+        let signers = StoredInboundSigners(dependencies.line.store.engine());
+        dependencies.automation.ports().provide::<dyn InboundSigners>(Arc::new(signers));
+        let carry_over = Some(Arc::new(SourceCarryOver(dependencies.line.store.engine())) as _);
         if !dependencies.runs_here {
-            return Ok(BuiltSubsystem::default());
+            return Ok(BuiltSubsystem { carry_over, ..BuiltSubsystem::default() });
         }
         let key = self.secrets_key.clone().map_or_else(|| dependencies.keys.key(KEY_FILE), Ok)?;
         let key = parse_secrets_key(key.reveal())
@@ -82,8 +93,19 @@ impl Subsystem for InboundSubsystem {
         Ok(BuiltSubsystem {
             routes: Some(Router::from(routes()).with_state(state)),
             sealed_columns,
+            carry_over,
             ..BuiltSubsystem::default()
         })
+    }
+}
+
+struct StoredInboundSigners(Engine);
+
+#[async_trait]
+impl InboundSigners for StoredInboundSigners {
+    async fn signers(&self, tenant_id: TenantId) -> Result<HashMap<String, AgentId>, StoreError> {
+        let sources = tables::list(&self.0, tenant_id, None).await?;
+        Ok(sources.iter().map(|source| (source.name.clone(), source.agent_id())).collect())
     }
 }
 

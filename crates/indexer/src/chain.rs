@@ -52,6 +52,8 @@ const BLOOM_MISMATCH_ROUNDS_MAX: u32 = 4;
 pub(crate) struct ChainIndexingContext {
     pub(crate) config: IndexedChainConfig,
     pub(crate) title: String,
+    /// Whether the operator chose the first block, and so asked for triggers to fire from there.
+    pub(crate) has_chosen_start: bool,
     /// One client per endpoint.
     pub(crate) endpoint_clients: Vec<EvmRpcClient>,
     pub(crate) contracts: Arc<[EvmAddress]>,
@@ -179,6 +181,9 @@ impl<'a> ChainIndexer<'a> {
         }
         self.load_created_contracts().await?;
         let head_views = self.poll_heads().await?;
+        if let Some(furthest) = head_views.first() {
+            self.mark_history(furthest.head.number()).await?;
+        }
         let mut first_halt = None;
         let mut is_forked = false;
         for head_view in &head_views {

@@ -45,6 +45,9 @@ pub struct IndexedChainFacts {
     /// The last error.
     #[serde(default)]
     pub last_error: Option<String>,
+    /// Whether it is indexed without confirmations only because no depth is configured.
+    #[serde(default)]
+    pub lacks_confirmations: bool,
 }
 
 /// Deserializes the state of a chain that the queried process indexes. Other chains are reported as
@@ -112,6 +115,14 @@ fn check_lag(facts: &IndexerFacts) -> CheckFinding {
         CheckFinding::warn(
             "a chain is behind",
             "wait for it to catch up (bowline indexer status shows an estimate), or configure a faster endpoint",
+        )
+    } else if let Some(chain) = chains.iter().find(|chain| chain.lacks_confirmations) {
+        CheckFinding::warn(
+            format!(
+                "chain {} is indexed with 0 confirmations, so triggers fire for blocks that a reorg removes",
+                chain.chain_id
+            ),
+            "set the chain's `confirmations` to the depth of its deepest reorg, or set `finalized: true`",
         )
     } else {
         CheckFinding::ok("chain indexing is up to date")
@@ -193,6 +204,7 @@ mod tests {
             lag_blocks: Some(lag_blocks),
             endpoints: vec![endpoint("a:443", breakers[0]), endpoint("b:443", breakers[1])],
             last_error: Some("HTTP 429".to_owned()),
+            lacks_confirmations: false,
         };
         let source =
             SourceFacts { chain_id: 84_532, block: Some(7), generation: 0, updated_at: ago(still_secs) };
@@ -220,6 +232,15 @@ mod tests {
         );
         let cut_off = (CHECKS[1].evaluate)(&facts(0, 0, [BreakerState::Open; 2]));
         assert!(cut_off.cause.contains("84532") && cut_off.cause.contains("HTTP 429"), "{}", cut_off.cause);
+    }
+
+    #[test]
+    fn chain_without_a_confirmation_depth_is_named() {
+        let mut unconfirmed = facts(0, 0, [BreakerState::Closed; 2]);
+        unconfirmed.chains.as_mut().unwrap()[0].lacks_confirmations = true;
+        let finding = (CHECKS[0].evaluate)(&unconfirmed);
+        assert_eq!(finding.status, CheckStatus::Warn);
+        assert!(finding.cause.contains("chain 84532 is indexed with 0 confirmations"), "{}", finding.cause);
     }
 
     #[test]

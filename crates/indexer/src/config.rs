@@ -82,9 +82,11 @@ pub struct IndexedChainConfig {
     pub name: Option<String>,
     /// Comma-separated URLs of its JSON-RPC endpoints. They may contain keys, so they are never shown.
     pub rpc_urls: Secret,
-    /// The first block, if the chain has not been indexed before; 0 means the registries' first block, where known.
+    /// The first block, if the chain has not been indexed before; triggers fire for all events from there on. 0 means the
+    /// registries' first block, where known, and then the events of existing blocks that are older than an hour fire no trigger.
     pub start_block: u64,
-    /// Confirmations required before a block is indexed. Defaults to the finality depth for known chains, and to 0 for others.
+    /// Confirmations required before a block is indexed. Defaults to the finality depth for known chains, and to 0 for the
+    /// development chains 1337 and 31337. Any other chain needs this setting or `finalized`.
     pub confirmations: Option<u64>,
     /// Whether to index only blocks that the chain reports as finalized.
     pub finalized: bool,
@@ -239,6 +241,13 @@ impl IndexedChainConfig {
     pub(crate) fn confirmation_depth(&self) -> u64 {
         let known = if self.finalized { None } else { network(self.chain_id) };
         self.confirmations.or(known.map(|known| known.confirmations)).unwrap_or(0)
+    }
+
+    /// Whether nothing says how deep its reorgs can be.
+    pub(crate) fn lacks_confirmations(&self) -> bool {
+        const DEVELOPMENT_CHAINS: [u64; 2] = [1_337, 31_337];
+        let is_known = network(self.chain_id).is_some() || DEVELOPMENT_CHAINS.contains(&self.chain_id);
+        !is_known && !self.finalized && self.confirmations.is_none()
     }
 
     fn problems(&self) -> Vec<String> {

@@ -16,6 +16,7 @@ use utoipa::ToSchema;
 
 use crate::checkpoint::{ChainCheckpoint, IndexedBlockMark};
 use crate::checks::threshold::NO_PROGRESS_FAIL_SECS;
+use crate::config::IndexedChainConfig;
 use crate::metrics::IndexerChainMetrics;
 
 /// Interval between progress log messages.
@@ -55,6 +56,9 @@ pub struct ChainIndexingStatus {
     pub state: ChainIndexingState,
     /// The configured first block.
     pub start_block: u64,
+    /// Whether blocks are indexed without confirmations only because no depth is configured.
+    #[serde(default)]
+    pub lacks_confirmations: bool,
     /// The last indexed block.
     pub block: Option<u64>,
     /// That block's hash.
@@ -167,13 +171,14 @@ struct IndexingProgressInner {
 }
 
 impl IndexingProgress {
-    pub(crate) fn new(chain_id: u64, name: String, start_block: u64, metrics: IndexerChainMetrics) -> Self {
+    pub(crate) fn new(chain: &IndexedChainConfig, metrics: IndexerChainMetrics) -> Self {
         let status = ChainIndexingStatus {
-            chain_id,
-            name,
-            stream: chain_stream(chain_id),
+            chain_id: chain.chain_id,
+            name: chain.display_name(),
+            stream: chain_stream(chain.chain_id),
             state: ChainIndexingState::Starting,
-            start_block,
+            start_block: chain.first_block(),
+            lacks_confirmations: chain.lacks_confirmations(),
             block: None,
             block_hash: None,
             block_timestamp: None,

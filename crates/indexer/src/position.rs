@@ -21,6 +21,26 @@ pub(crate) struct IndexingPosition {
 }
 
 impl ChainIndexer<'_> {
+    /// Records `head` as the end of the chain's history, before its first block is indexed.
+    ///
+    /// The first record stays, so neither a restart nor an importer's earlier choice moves it.
+    pub(crate) async fn mark_history(&self, head: u64) -> Result<(), IndexingRoundError> {
+        let chain = self.chain;
+        let is_new = self.position.as_ref().is_some_and(|position| position.block.is_none());
+        if is_new && !chain.has_chosen_start {
+            let name =
+                bowline_causation::chain_history_record(bowline_types::chain_stream(chain.config.chain_id));
+            bowline_store::shared_records::compare_and_swap(
+                &chain.store.engine(),
+                &name,
+                None,
+                head.to_string(),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Reads the chain's checkpoint and the id of this process's key.
     pub(crate) async fn load_position(&mut self) -> Result<(), IndexingRoundError> {
         let chain = self.chain;

@@ -169,10 +169,11 @@ fn build_chain(
     let followed = Arc::new(NonLogSources::new(chain)?);
     let metrics = IndexerChainMetrics::declare(chain_id, &decoder.names());
     let start_block = chain.first_block();
-    let progress = IndexingProgress::new(chain_id, title.clone(), start_block, metrics);
+    let progress = IndexingProgress::new(chain, metrics);
     let chain = ChainIndexingContext {
         config: IndexedChainConfig { start_block, ..chain.clone() },
         title,
+        has_chosen_start: chain.start_block > 0,
         endpoint_clients: rpc.per_endpoint_clients(),
         contracts: decoder.addresses().into(),
         decoder,

@@ -120,6 +120,16 @@ impl Subsystem for IndexerSubsystem {
         let automation = &dependencies.automation;
         let line = &dependencies.line;
         let runs_here = dependencies.runs_here;
+        for chain in self.config.chains.iter().filter(|chain| runs_here && chain.lacks_confirmations()) {
+            // A chain that is already indexed keeps its 0 confirmations, and `doctor` names it.
+            if crate::checkpoint::checkpoint(line.store.as_ref(), chain.chain_id).await?.is_none() {
+                return Err(SubsystemError::Setting(format!(
+                    "indexer.chains: the chain {} is not built in, so set its `confirmations` to the depth of its \
+                     deepest reorg, or set `finalized: true`",
+                    chain.chain_id
+                )));
+            }
+        }
         let seed = dependencies.keys.key(KEY_FILE)?;
         let key = SecretKey::parse_hex(seed.reveal())
             .map_err(|error| KeyFileError { path: KEY_FILE.into(), problem: error.to_string() })?;

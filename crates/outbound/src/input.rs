@@ -15,7 +15,8 @@ use uuid::Uuid;
 use crate::guard::ProtectedDestinations;
 use crate::outcome::{AttemptFailure, FailureCode};
 use crate::owner::JobOwner;
-use crate::template::TemplateFields;
+use crate::references::{DeclaredSecrets, SECRETS};
+use crate::template::{RenderContext, TemplateFields};
 
 /// The member of a webhook's body that contains the event as it was signed. An event's fields MUST NOT have
 /// this name.
@@ -25,8 +26,7 @@ pub const SIGNED_EVENT: &str = "signed_event";
 /// is too large to parse fully. Each byte takes up to 160 bytes of memory.
 const NESTED_BYTES_MAX: usize = 64 << 10;
 
-/// The placeholder that templates receive for such an event's remaining arrays and objects.
-const OMITTED_PLACEHOLDER: &str = "[too large]";
+type EventMembers = Vec<(String, Value)>;
 
 /// The input of one attempt at a job.
 #[derive(Debug)]
@@ -58,17 +58,42 @@ pub struct TemplateEventSource {
     /// The approximate memory usage of the parsed event, in bytes.
     pub tree_bytes: usize,
     added_fields: Vec<(String, String)>,
+    options: TemplateOptions,
+}
+
+/// What an action's settings add to the rendering of its templates.
+#[derive(Debug, Clone, Default)]
+pub struct TemplateOptions {
+    /// The values of `{{ secrets.NAME }}`.
+    pub secrets: DeclaredSecrets,
+    /// Whether it is an error to read a field that the event lacks.
+    pub requires_fields: bool,
 }
 
 impl TemplateEventSource {
     /// Creates a source from the JSON text of an event and the fields that templates get in addition.
-    pub fn new(event: String, added: Vec<(String, String)>) -> Self {
-        Self { tree_bytes: json_tree_bytes(event.as_bytes()), event, added_fields: added }
+    pub fn new(event: String, added: Vec<(String, String)>, options: TemplateOptions) -> Self {
+        Self { tree_bytes: json_tree_bytes(event.as_bytes()), event, added_fields: added, options }
     }
 
     /// An event without members.
     pub fn empty() -> Self {
-        Self { event: "{}".to_owned(), tree_bytes: 0, added_fields: Vec::new() }
+        Self::new("{}".to_owned(), Vec::new(), TemplateOptions::default())
+    }
+
+    pub(crate) fn render_context<'a>(&self, fields: &'a TemplateFields) -> RenderContext<'a> {
+        let mut rendering = RenderContext::new(fields);
+        if self.options.requires_fields {
+            rendering.require_fields();
+        }
+        rendering
+    }
+
+    /// The field `secrets`, which replaces the event's own if the action declares any.
+    fn secrets_field(&self) -> Option<(String, Value)> {
+        let secrets = &self.options.secrets.0;
+        let values = secrets.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        (!secrets.is_empty()).then(|| (SECRETS.to_owned(), values.collect()))
     }
 
     /// Checks that the event is a JSON object.
@@ -88,7 +113,12 @@ impl TemplateEventSource {
     pub fn fields(&self) -> Result<TemplateFields, AttemptFailure> {
         let added =
             self.added_fields.iter().map(|(name, value)| (name.clone(), Value::String(value.clone())));
-        Ok(TemplateFields::new(self.members()?.into_iter().chain(added)))
+        let (members, omitted) = match self.tree_bytes > JSON_TREE_BYTES_MAX {
+            true => parse_abridged(&self.event).map_err(|error| unreadable_event_failure(&error))?,
+            false => (self.members()?, Vec::new()),
+        };
+        Ok(TemplateFields::new(members.into_iter().chain(added).chain(self.secrets_field()))
+            .omitting(omitted))
     }
 
     /// Like [`Self::fields`], for a small event and templates that read only the fields in `names`. Other
@@ -113,18 +143,14 @@ impl TemplateEventSource {
             };
             fields.push(((*name).to_owned(), value));
         }
-        Ok(TemplateFields::new(fields))
+        Ok(TemplateFields::new(fields.into_iter().chain(self.secrets_field())))
     }
 
-    /// Parses the event's own members. If they take more than [`JSON_TREE_BYTES_MAX`], long arrays and
-    /// objects are omitted.
+    /// Parses the event's own members. The caller MUST have checked [`Self::tree_bytes`].
     ///
     /// # Errors
     /// See [`Self::fields`].
     pub fn members(&self) -> Result<Vec<(String, Value)>, AttemptFailure> {
-        if self.tree_bytes > JSON_TREE_BYTES_MAX {
-            return parse_abridged(&self.event).map_err(|error| unreadable_event_failure(&error));
-        }
         let members: BTreeMap<String, LiteralValue> =
             serde_json::from_str(&self.event).map_err(|error| unreadable_event_failure(&error))?;
         Ok(members.into_iter().map(|(name, LiteralValue(value))| (name, value)).collect())
@@ -132,20 +158,24 @@ impl TemplateEventSource {
 }
 
 /// Parses all scalar members of an event and its shortest arrays and objects, so that padding an event cannot
-/// prevent an alert from being sent.
-fn parse_abridged(event: &str) -> serde_json::Result<Vec<(String, Value)>> {
+/// prevent an alert from being sent. Also returns the names of the other members.
+fn parse_abridged(event: &str) -> serde_json::Result<(EventMembers, Vec<String>)> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(event)?;
     let mut members: Vec<(String, &str)> = members.into_iter().map(|(name, raw)| (name, raw.get())).collect();
     members.sort_by_key(|(_, text)| text.len());
     let mut values = Vec::new();
+    let mut omitted = Vec::new();
     let mut nested_bytes = 0;
     for (name, text) in members {
         let is_nested = text.starts_with(['{', '[']);
         nested_bytes += if is_nested { text.len() } else { 0 };
         let value = if is_nested && nested_bytes > NESTED_BYTES_MAX { None } else { json_value(text).ok() };
-        values.push((name, value.unwrap_or_else(|| OMITTED_PLACEHOLDER.into())));
+        match value {
+            Some(value) => values.push((name, value)),
+            None => omitted.push(name),
+        }
     }
-    Ok(values)
+    Ok((values, omitted))
 }
 
 /// Any JSON object; its members are not read.
@@ -159,7 +189,7 @@ fn unreadable_event_failure(error: &serde_json::Error) -> AttemptFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::template::{RenderContext, Template};
+    use crate::template::Template;
 
     #[test]
     fn plain_template_renders_from_only_its_named_fields() {
@@ -169,11 +199,8 @@ mod tests {
         for total in ["total", r"t\u006ftal"] {
             let event =
                 format!(r#"{{"total": 1, "order": {{"id": 7}}, "job_id": "forged", "{total}": 5, "b": []}}"#);
-            let source = TemplateEventSource {
-                tree_bytes: 0,
-                event,
-                added_fields: vec![("job_id".to_owned(), "own".to_owned())],
-            };
+            let added = vec![("job_id".to_owned(), "own".to_owned())];
+            let source = TemplateEventSource::new(event, added, TemplateOptions::default());
             for fields in [source.fields(), source.fields_named(&read)] {
                 let text = template
                     .render(&mut RenderContext::new(&fields.unwrap()), |value, out| out.push_str(value));
@@ -186,15 +213,15 @@ mod tests {
     fn template_renders_scalars_of_an_oversized_event() {
         let padding = "{},".repeat(50_000);
         let event = format!(r#"{{"a": [{padding}0], "order": {{"id": 7}}, "total": 5}}"#);
-        let source = TemplateEventSource {
-            tree_bytes: json_tree_bytes(event.as_bytes()),
-            event,
-            added_fields: Vec::new(),
-        };
+        let source = TemplateEventSource::new(event, Vec::new(), TemplateOptions::default());
         assert!(source.tree_bytes > JSON_TREE_BYTES_MAX);
         let fields = source.fields().unwrap();
-        let template = Template::parse("{{ total }} {{ order.id }} {{ a }}").unwrap();
-        let text = template.render(&mut RenderContext::new(&fields), |value, out| out.push_str(value));
-        assert_eq!(text.unwrap(), "5 7 [too large]");
+        let render = |source: &str| {
+            Template::parse(source)
+                .unwrap()
+                .render(&mut RenderContext::new(&fields), |value, out| out.push_str(value))
+        };
+        assert_eq!(render("{{ total }} {{ order.id }}").unwrap(), "5 7");
+        assert!(render("{{ a }}").unwrap_err().to_string().contains("`a` is too large"));
     }
 }

@@ -40,7 +40,8 @@ use crate::request_view::RequestView;
 use crate::settings::SettingsReader;
 use crate::template::{AllowedTemplateVariables, JsonTemplate, RenderContext};
 
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
+    "idempotent",
     "server_url",
     "command",
     "args",
@@ -90,6 +91,7 @@ impl McpAction {
         let arguments = parse_arguments(&mut reader, names).map(Arc::new);
         let time_max = Duration::from_millis(reader.number("timeout_ms", 1..=300_000, 30_000));
         reader.number("max_attempts", 1..=20, 1);
+        reader.flag("idempotent");
         let action = server.zip(tool_name).map(|(server, tool_name)| Self {
             server,
             tool_name,

@@ -65,7 +65,7 @@ impl TemplateRenderer {
             // The closure holds the permit until the work ends, even if the attempt has timed out.
             let _permit = permit;
             let fields = source.fields()?;
-            work(&mut RenderContext::new(&fields))
+            work(&mut source.render_context(&fields))
         });
         let broke_off =
             |_| AttemptFailure::caused_by_event(FailureCode::TemplateFailed, "rendering was aborted");
@@ -86,7 +86,7 @@ impl TemplateRenderer {
             return self.render(input, work).await;
         }
         let fields = input.source.fields_named(read)?;
-        work(&mut RenderContext::new(&fields))
+        work(&mut input.source.render_context(&fields))
     }
 
     /// Reserves memory for a tenant's event from the budget for its size, waiting until there is capacity.

@@ -24,6 +24,9 @@ pub const RECORD_OUTCOME: &str = "record_outcome";
 /// The setting, common to all actions, that waits for the finality of an EVM log.
 pub const AWAIT_FINALITY: &str = "await_finality";
 
+/// The setting, common to all actions, that says whether a template fails on a field that the event lacks.
+pub const MISSING_FIELDS: &str = "missing_fields";
+
 /// The longest deadline: 30 days.
 const DEADLINE_SECS_MAX: u64 = 2_592_000;
 
@@ -47,25 +50,35 @@ impl<'a> SettingsReader<'a> {
     pub fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
         let unknown = config.keys().filter(|key| {
             !known.contains(&key.as_str())
-                && ![AWAIT_FINALITY, DEADLINE, RECORD_OUTCOME, ORDERING_KEY].contains(&key.as_str())
+                && ![AWAIT_FINALITY, DEADLINE, MISSING_FIELDS, RECORD_OUTCOME, ORDERING_KEY]
+                    .contains(&key.as_str())
         });
         let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
         for key in unknown.take(PROBLEMS_MAX) {
             reader.reject(
                 key,
                 format!(
-                    "unknown setting; expected one of {}, {AWAIT_FINALITY}, {ORDERING_KEY}, {RECORD_OUTCOME}, {DEADLINE}",
+                    "unknown setting; expected one of {}, {AWAIT_FINALITY}, {MISSING_FIELDS}, {ORDERING_KEY}, {RECORD_OUTCOME}, {DEADLINE}",
                     known.join(", ")
                 ),
             );
         }
         reader.number(DEADLINE, 1..=DEADLINE_SECS_MAX, DEADLINE_SECS_MAX);
-        for flag in [AWAIT_FINALITY, RECORD_OUTCOME] {
-            if reader.get(flag).is_some_and(|value| !value.is_boolean()) {
-                reader.reject(flag, "must be true or false");
-            }
+        reader.flag(AWAIT_FINALITY);
+        reader.flag(RECORD_OUTCOME);
+        if reader.get(MISSING_FIELDS).is_some_and(|value| value != "fail" && value != "empty") {
+            reader.reject(MISSING_FIELDS, "must be `fail` or `empty`");
         }
         reader
+    }
+
+    /// Reads an optional boolean, which is false by default.
+    pub fn flag(&mut self, key: &str) -> bool {
+        let Some(value) = self.get(key) else { return false };
+        if !value.is_boolean() {
+            self.reject(key, "must be true or false");
+        }
+        value == true
     }
 
     /// Validates the template of the ordering key, if there is one.

@@ -43,18 +43,31 @@ impl TemplateError {
 
 /// The values available to templates. They are built once for all templates of a job.
 #[derive(Debug, Clone, Default)]
-pub struct TemplateFields(Value);
+pub struct TemplateFields {
+    values: Value,
+    /// The fields that are too large to be parsed.
+    omitted: Vec<String>,
+}
 
 impl TemplateFields {
     /// Builds the values from an event's fields. If a name occurs twice, the last value wins.
     pub fn new(fields: impl IntoIterator<Item = (String, serde_json::Value)>) -> Self {
         let fields = fields.into_iter().map(|(name, value)| (name, Value::from(Serde(value))));
-        Self(Value::from_object(fields.collect::<BTreeMap<_, _>>()))
+        Self { values: Value::from_object(fields.collect::<BTreeMap<_, _>>()), omitted: Vec::new() }
+    }
+
+    /// Makes it an error to read these fields.
+    pub(crate) fn omitting(self, omitted: Vec<String>) -> Self {
+        Self { omitted, ..self }
+    }
+
+    fn is_omitted(&self, path: &str) -> bool {
+        self.omitted.iter().any(|name| path.split('.').next() == Some(name))
     }
 
     /// The value at a path such as `payload.total`; undefined if there is none.
     fn at(&self, path: &str) -> Value {
-        path.split('.').fold(self.0.clone(), |value, name| value.get_attr(name).unwrap_or_default())
+        path.split('.').fold(self.values.clone(), |value, name| value.get_attr(name).unwrap_or_default())
     }
 }
 
@@ -203,6 +216,9 @@ impl Template {
     fn render_json(&self, rendering: &mut RenderContext<'_>) -> Result<serde_json::Value, TemplateError> {
         if let [TemplatePiece::Value(expression)] = self.0.as_slice() {
             let value = rendering.evaluate(expression)?;
+            if rendering.requires_fields && value.is_undefined() {
+                return Err(TemplateError("an expression has no value".to_owned()));
+            }
             rendering.charge_output(cost::text_bytes(&value, OUTPUT_BYTES_MAX + 1))?;
             return serde_json::to_value(&value)
                 .map_err(|error| TemplateError(format!("a value cannot be serialized as JSON: {error}")));
@@ -279,6 +295,8 @@ mod tests {
             assert!(strictly(source).is_err_and(|error| error.contains("no field `gone`")), "{source}");
         }
         assert_eq!(strictly("{{ gone | default(3) }}"), Ok(json!(3)));
+        assert_eq!(strictly("{{ gone.deeper | default(3) }}"), Ok(json!(3)));
+        assert_eq!(strictly("a{{ '!' if score > 90 }}"), Ok(json!("a")));
         assert_eq!(strictly("{{ owner }}"), Ok(json!(null)));
     }
 
@@ -294,7 +312,7 @@ mod tests {
             assert_eq!(template.is_plain(&mut BTreeSet::new()), plain.contains(&source), "{source}");
             let expression = TemplateExpression::parse(source).unwrap();
             let ours = RenderContext::new(&fields).evaluate(&expression).unwrap();
-            let engines = expression.compile().unwrap().eval(fields.0.clone()).unwrap();
+            let engines = expression.compile().unwrap().eval(fields.values.clone()).unwrap();
             assert_eq!(
                 (ours.kind(), value_to_text(&ours)),
                 (engines.kind(), value_to_text(&engines)),

@@ -19,12 +19,14 @@ use bowline_http::{
 };
 use bowline_runtime::ShutdownSignal;
 use bowline_store::Permission;
+use bowline_store::continuity::LastingChange;
 use bowline_types::{Code, EventId, TenantId, public_tenant};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use crate::carry::CANCELLATIONS;
 use crate::status::{PAGE_CALLS, StoryProgress, StoryProgressReader, StoryStatus, open_approvals};
 use crate::story::{PAYLOAD_BYTES_MAX, Story};
 
@@ -125,7 +127,7 @@ impl StoryWaiters {
     }
 }
 
-/// Cancel a story: its open approvals and unsent calls end, and no further action or tool call starts.
+/// Cancel a story: its open approvals, unsent calls and waiting deliveries end, and no further action or tool call starts.
 #[utoipa::path(post, path = "/api/v1/stories/{id}/cancel", operation_id = "cancel_story", tag = "stories",
     params(("id" = String, Path, description = "The ID of any step or call")), request_body = CancelStoryRequest, responses(
     (status = 200, description = "The cancelled story", body = CancelledStory),
@@ -162,7 +164,10 @@ pub(crate) async fn cancel(
         &CausedBy::event(&first),
         payload,
     );
+    journal.mark_cancellation(tenant_id).await?;
     journal.append(event).await.map_err(interrupted_error)?;
+    let change = LastingChange::new(tenant_id, story.id(), (first.envelope.stream, first.envelope.event_id));
+    change.save(&journal.line().store.engine(), CANCELLATIONS).await?;
     record_audit_action(journal, &member, &story, names::STORY_CANCELLED).await;
     drop(story);
 
@@ -228,7 +233,7 @@ pub(crate) async fn read(
     Ok((story, progress))
 }
 
-/// Cancels calls, queued native actions and approvals. Returns the work that may still take effect.
+/// Cancels calls, queued deliveries and approvals. Returns the work that may still take effect.
 async fn cancel_pending_work(
     automation: &AutomationRegistry,
     story: &Story,
@@ -250,7 +255,12 @@ async fn cancel_pending_work(
         }
     }
     if let Some(deliveries) = automation.deliveries() {
+        let cancellation = journal.get(tenant_id, CausationJournal::cancellation_id(story.first())).await?;
         for (step, _) in &story.steps {
+            // As in the gate, receivers are still told about the cancellation and its consequences.
+            let is_report = cancellation
+                .as_ref()
+                .is_some_and(|cancellation| step.receipt.sequenced_at >= cancellation.receipt.sequenced_at);
             let mut jobs = deliveries.jobs_for_event(tenant_id, step.envelope.event_id).await?;
             jobs.retain(|job| {
                 !job.executes_call
@@ -258,8 +268,10 @@ async fn cancel_pending_work(
                     && ["waiting", "parked", "running"].contains(&job.state)
             });
             for job in jobs {
-                let is_skipped = ActionKind::parse(&job.action_type).is_some()
-                    && deliveries.cancel_job(job.id, journal.line().clock.now()).await?;
+                if is_report && ActionKind::parse(&job.action_type).is_none() {
+                    continue;
+                }
+                let is_skipped = deliveries.cancel_job(job.id, journal.line().clock.now()).await?;
                 if !is_skipped || journal.has_signed(tenant_id, EventId::new(job.id)).await? {
                     in_flight.insert(job.id.to_string());
                 }

@@ -9,6 +9,7 @@ extern crate bowline_route_macros as utoipa;
 
 mod append_event;
 mod audit;
+mod carry;
 mod control;
 mod dead_letters;
 mod definitions;

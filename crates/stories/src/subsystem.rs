@@ -6,10 +6,12 @@ use axum::{Extension, Router};
 use bowline_causation::{ActionKind, names};
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::async_trait;
+use bowline_store::continuity::RestoreRule;
 use bowline_subsystem::{BuiltSubsystem, Subsystem, SubsystemDependencies, SubsystemError};
 use bowline_types::{Limits, StoreId};
 
 use crate::append_event::AppendEventHandler;
+use crate::carry::{CANCELLATIONS, CancellationCarryOver};
 use crate::control::StoryWaiters;
 use crate::dead_letters::DeadLetterWorkSource;
 use crate::routes::routes;
@@ -33,6 +35,10 @@ impl StoriesSubsystem {
 impl Subsystem for StoriesSubsystem {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[RestoreRule::Carried(&[], &[CANCELLATIONS])]
     }
 
     fn reserved_stores(&self) -> &'static [StoreId] {
@@ -63,6 +69,7 @@ impl Subsystem for StoriesSubsystem {
             routes: Some(
                 Router::from(routes()).route_layer(Extension(waiters.clone())).with_state(automation.clone()),
             ),
+            carry_over: Some(Arc::new(CancellationCarryOver(automation.journal().clone()))),
             start: Box::new(move |tasks| {
                 waiters.shutdown.get_or_init(|| tasks.followers.shutdown().clone());
             }),

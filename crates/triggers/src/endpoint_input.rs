@@ -90,6 +90,9 @@ pub struct EndpointView {
     pub updated_at: Timestamp,
     /// Increases with every change.
     pub revision: u64,
+    /// Whether its deliveries are parked until an administrator adopts it, because the last API key of its author, or of the
+    /// author of a trigger that sends to it, was revoked.
+    pub needs_adoption: bool,
 }
 
 /// The health of an endpoint's recent deliveries.
@@ -185,6 +188,7 @@ impl EndpointView {
             created_at: record.created_at,
             updated_at: record.updated_at,
             revision: record.revision,
+            needs_adoption: record.is_author_revoked(),
         }
     }
 }

@@ -9,6 +9,7 @@ mod backtest_cursor;
 mod backtest_following;
 mod backtests;
 mod breaker;
+pub(crate) mod carry;
 mod check;
 mod compose;
 mod dry_run;
@@ -16,10 +17,12 @@ mod endpoints;
 mod explanation;
 mod identity;
 mod memory_budget;
+mod missing_fields;
 mod pages;
 mod parts;
 mod registry;
 mod requeue;
+mod revoked_authors;
 mod switch;
 mod takeover;
 
@@ -319,7 +322,7 @@ impl Handle {
                 Err(error) => return Err(error),
                 Ok(record) => {
                     self.move_queues(&before, &record).await?;
-                    let parked = self.park_or_resume_jobs(trigger_id, record.enabled).await?;
+                    let parked = self.park_or_resume_jobs(trigger_id, record.delivers()).await?;
                     return Ok((self.view(&record), parked));
                 }
             }
@@ -333,7 +336,11 @@ impl Handle {
     ) -> Result<TriggerRecord, TriggerError> {
         let TriggerHandleInner { config, tables, .. } = &*self.0;
         let before = if expected.is_some() { tables.trigger(record.trigger_id).await? } else { None };
+        if !matches!(self.1, TriggerEditor::Importer(_)) {
+            missing_fields::store_default(before.as_ref(), &mut record);
+        }
         let attribution = self.authorize_write(before.as_ref(), &record).await?;
+        self.record_author_key(before.as_ref(), &mut record);
         let bytes = rules::trigger_memory_bytes(&record);
         let triggers_max = config.per_tenant_max;
         let quota =

@@ -175,6 +175,8 @@ pub struct TriggerView {
     pub updated_at: Timestamp,
     /// Increases with every change.
     pub revision: u64,
+    /// Whether its deliveries are parked until an administrator adopts it, because its author's last API key was revoked.
+    pub needs_adoption: bool,
 }
 
 impl TriggerInput {
@@ -212,6 +214,7 @@ impl TriggerView {
             created_at: record.created_at,
             updated_at: record.updated_at,
             revision: record.revision,
+            needs_adoption: record.is_author_revoked(),
         }
     }
 

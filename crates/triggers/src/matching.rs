@@ -22,6 +22,7 @@ mod pressure;
 mod reorgs;
 mod ruleset;
 mod shares;
+mod signers;
 mod state_cache;
 mod watch_limit;
 mod watches;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use bowline_causation::CausationJournal;
+use bowline_causation::{CausationJournal, PortRegistry};
 use bowline_deliveries::RedisQueue;
 use bowline_deliveries::tables::JobStore;
 use bowline_runtime::{Clock, ShutdownSignal, background};
@@ -45,6 +46,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::groups::LaneGroupQueues;
+use self::jobs::JobScope;
 pub(crate) use self::jobs::{job_id, load_event_text};
 use self::lane::MatchingLane;
 use self::lanes::{
@@ -54,6 +56,7 @@ use self::log::MatchingLogger;
 pub(crate) use self::ordering::{ordered_actions, render_keys};
 use self::pressure::QueueBackpressure;
 use self::ruleset::Ruleset;
+use self::signers::TypeOwnerCache;
 use self::watch_limit::WatchLimit;
 use crate::config::MatchingConfig;
 use crate::handle::resume_jobs;
@@ -95,6 +98,9 @@ pub(crate) struct MatchingContext {
     pub(crate) instance: String,
     pub(crate) lease_holder: Uuid,
     pub(crate) rules: Ruleset,
+    ports: PortRegistry,
+    type_owners: TypeOwnerCache,
+    job_scope: tokio::sync::OnceCell<JobScope>,
     group_queues: LaneGroupQueues,
     trigger_watch_limit: WatchLimit,
     tenant_watch_limit: WatchLimit,
@@ -107,6 +113,10 @@ pub(crate) struct MatchingContext {
 impl MatchingContext {
     fn step_time_max(&self) -> Duration {
         Duration::from_secs(self.config.step_secs_max)
+    }
+
+    async fn job_scope(&self) -> Result<JobScope, StoreError> {
+        self.job_scope.get_or_try_init(|| JobScope::read(self.store.engine())).await.copied()
     }
 
     /// Returns the Redis queue if these steps have jobs and Redis currently accepts new ones.
@@ -137,7 +147,7 @@ impl MatchingContext {
             let written = tokio::time::timeout(limit, written).await.ok().transpose()?;
             for id in paused {
                 // The trigger may have been enabled since the page was matched.
-                if self.tables.trigger(id).await?.is_some_and(|record| record.enabled) {
+                if self.tables.trigger(id).await?.is_some_and(|record| record.delivers()) {
                     resume_jobs(self.jobs.as_ref(), trigger_owner(id), self.clock.as_ref()).await?;
                 }
             }
@@ -172,7 +182,7 @@ impl Matcher {
         dependencies: &TriggerDependencies,
         journal: Option<CausationJournal>,
     ) -> Self {
-        let TriggerDependencies { store, clock, redis, instance, .. } = dependencies.clone();
+        let TriggerDependencies { store, clock, redis, instance, ports, .. } = dependencies.clone();
         let engine = store.engine();
         let context = MatchingContext {
             config: config.clone(),
@@ -185,6 +195,9 @@ impl Matcher {
             instance,
             lease_holder: Uuid::new_v4(),
             rules: Ruleset::default(),
+            ports,
+            type_owners: TypeOwnerCache::default(),
+            job_scope: tokio::sync::OnceCell::new(),
             group_queues: LaneGroupQueues::default(),
             trigger_watch_limit: WatchLimit::per_trigger(),
             tenant_watch_limit: WatchLimit::per_tenant(config.tenant_watches_max),
@@ -398,7 +411,7 @@ async fn delete_expired_records(context: &MatchingContext) {
 /// enabling the trigger.
 async fn resume_parked(context: &MatchingContext) -> Result<(), StoreError> {
     for owner in context.jobs.parked_owners().await?.into_iter().filter(|owner| owner.kind == TRIGGER) {
-        if context.tables.trigger(owner.id).await?.is_some_and(|record| record.enabled) {
+        if context.tables.trigger(owner.id).await?.is_some_and(|record| record.delivers()) {
             resume_jobs(context.jobs.as_ref(), owner, context.clock.as_ref()).await?;
         }
     }

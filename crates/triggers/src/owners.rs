@@ -63,8 +63,8 @@ impl JobOwners for TriggerJobOwners {
         let record = self.tables.trigger(id).await?;
         Ok(record.map(|record| JobOwnerRecord {
             tenant_id: record.tenant_id,
+            is_enabled: record.delivers(),
             name: record.name,
-            is_enabled: record.enabled,
             breaker: record.breaker,
             actions: record.actions,
         }))

@@ -58,9 +58,7 @@ pub(crate) use parse::{EVENT_TYPE_MATCHES, NODES_MAX, compile_conditions};
 pub(crate) use trigger::{ConditionStateReversal, RuleAction, RuleOutcome, TriggerRule};
 pub use trigger_index::{IndexLookupResult, TriggerIndex};
 pub(crate) use view::EventView;
-pub(crate) use warnings::all_warnings;
-#[cfg(test)]
-use warnings::warnings;
+pub(crate) use warnings::warnings;
 
 /// The registry of triggers on an organization's own streams.
 pub(crate) const LINE: &str = "line";

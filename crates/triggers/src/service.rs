@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bowline_causation::CausationJournal;
+use bowline_causation::{CausationJournal, PortRegistry};
 use bowline_deliveries::{ActionSettingsProcessor, RedisQueue};
 use bowline_runtime::{Clock, TaskSupervisor};
 use bowline_store::EventLogStore;
@@ -26,6 +26,8 @@ pub struct TriggerDependencies {
     /// The configured registries and contracts of EVM chains, each with its event types. Triggers may use
     /// these names as their registry.
     pub indexed_registries: Arc<BTreeMap<String, BTreeSet<String>>>,
+    /// The ports of the other subsystems.
+    pub ports: PortRegistry,
 }
 
 /// The triggers service for one store, built but not yet running.

@@ -68,6 +68,11 @@ impl AgentSubscriptionService for Handle {
     }
 }
 
+/// Whether the node maintains this trigger for an agent's manifest.
+pub(crate) fn is_subscription(record: &crate::tables::TriggerRecord) -> bool {
+    record.description.as_deref() == Some(DESCRIPTION)
+}
+
 fn candidate_trigger_ids(agent_id: AgentId) -> impl Iterator<Item = Uuid> {
     (0..IDS_MAX).map(move |number| Uuid::new_v5(&agent_id.uuid(), &[b'e', number]))
 }

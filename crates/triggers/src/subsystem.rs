@@ -15,6 +15,7 @@ use bowline_deliveries::{
 };
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{Clock, Fact, MetricsHandle, NamedFinding, async_trait};
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{
     Diagnostics, EncodedColumn, EventLogStore, Migration, StoreError, StoreSnapshot, is_json,
 };
@@ -31,9 +32,9 @@ use crate::checks::{CHECKS, TriggerFacts};
 use crate::erasure::ConditionEraser;
 use crate::metrics::RULES;
 use crate::routes::{TriggerRoutes, page_routes, routes};
-use crate::rules::{StoredConditionState, signer};
+use crate::rules::StoredConditionState;
 use crate::store_metrics::MatchingStoreMetrics;
-use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore, outages};
+use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore, findings, outages};
 use crate::{
     Config, EndpointOutageMonitor, NOTIFICATIONS_STORE, TriggerHistorySource, TriggerJobOwners,
     TriggerService, audit, tables,
@@ -118,6 +119,26 @@ impl Subsystem for TriggerSubsystem {
         MIGRATIONS.migrations
     }
 
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[
+            RestoreRule::Carried(
+                &["triggers", "trigger_conditions", "trigger_actions", "trigger_authors"],
+                &[crate::handle::carry::CHANGED_TRIGGERS],
+            ),
+            // The progress of matching, which belongs to the restored events.
+            RestoreRule::Rewound(&[
+                "trigger_state",
+                "processed_events",
+                "held_matching",
+                "begun_events",
+                "match_totals",
+                "event_watches",
+                "event_follows",
+                "endpoint_outages",
+            ]),
+        ]
+    }
+
     fn reserved_stores(&self) -> &'static [StoreId] {
         &[NOTIFICATIONS_STORE]
     }
@@ -149,18 +170,10 @@ impl Subsystem for TriggerSubsystem {
             }
             Err(reason) => Err(reason.clone()),
         };
-        let unguarded = match context.inspector {
-            Ok(inspector) => {
-                find_unguarded_triggers(inspector.as_ref()).await.map_err(|error| error.to_string())
-            }
-            Err(reason) => Err(reason.clone()),
-        };
-        let early_payments = match context.inspector {
-            Ok(inspector) => tables::signers::payments_without_finality(inspector.as_ref())
-                .await
-                .map_err(|error| error.to_string()),
-            Err(reason) => Err(reason.clone()),
-        };
+        let inspector = context.inspector;
+        let with_lenient_templates = inspect(inspector, findings::with_lenient_templates).await;
+        let without_correlation = inspect(inspector, findings::without_correlation).await;
+        let with_revoked_author = inspect(inspector, findings::with_revoked_author).await;
         let unadopted = match context.inspector {
             Ok(inspector) => adoption::inspect(inspector.as_ref(), self.protecting_actions)
                 .await
@@ -173,8 +186,9 @@ impl Subsystem for TriggerSubsystem {
             matching,
             waiting_jobs,
             disabled_endpoints,
-            triggers_without_signer_check: unguarded,
-            payments_without_finality: early_payments,
+            with_lenient_templates,
+            without_correlation,
+            with_revoked_author,
             unadopted,
             now: context.now,
         };
@@ -207,6 +221,7 @@ impl Subsystem for TriggerSubsystem {
                 redis: redis.clone(),
                 instance: dependencies.instance.clone(),
                 indexed_registries: Arc::clone(&self.indexed_registries),
+                ports: automation.ports().clone(),
             },
         )
         .map_err(SubsystemError::Setting)?;
@@ -241,6 +256,8 @@ impl Subsystem for TriggerSubsystem {
         let sealed_columns = vec![tables::sealed::action_secrets_column(deliveries.secrets_key())];
         let journal = automation.journal().clone();
         service.journal = Some(journal.clone());
+        let author_watch = dependencies.runs_here.then(|| triggers.clone());
+        let carry_over = Some(Arc::new(triggers.clone()) as _);
         let state = TriggerRoutes {
             triggers,
             deliveries,
@@ -255,9 +272,13 @@ impl Subsystem for TriggerSubsystem {
             lifecycle_sources: vec![Arc::new(TriggerHistorySource::new(Arc::clone(&line.store)))],
             facts: vec![Arc::new(fact_source)],
             sealed_columns,
+            carry_over,
             store_metrics: vec![Arc::new(whole)],
             start: Box::new(move |SubsystemTasks { followers, .. }| {
                 service.spawn_matching(followers);
+                if let Some(triggers) = author_watch {
+                    followers.spawn("trigger authors", triggers.watch_authors(followers.shutdown().clone()));
+                }
                 if let Some(outages) = outages {
                     followers.spawn("endpoint outages", outages.run(followers.shutdown().clone()));
                 }
@@ -336,24 +357,11 @@ impl FactSource for TriggerQueueFactSource {
     }
 }
 
-/// Finds the triggers to report in [`TriggerFacts::triggers_without_signer_check`].
-async fn find_unguarded_triggers(inspector: &dyn Diagnostics) -> Result<Vec<(String, String)>, StoreError> {
-    const LISTED_MAX: usize = 10;
-    let prefixes = signer::NODE_TYPES.map(|(prefix, _)| prefix);
-    let mut found = Vec::new();
-    let mut after = uuid::Uuid::nil();
-    while found.len() < LISTED_MAX {
-        let page = tables::signers::page(inspector, &prefixes, after).await?;
-        let Some(last) = page.last() else { break };
-        after = last.trigger_id;
-        for record in page {
-            let noun = if record.is_endpoint() { "endpoint" } else { "trigger" };
-            let event_type = signer::unguarded_type(record.registry.as_deref(), &record.conditions);
-            found.extend(event_type.map(|event_type| (format!("{noun} {}", record.trigger_id), event_type)));
-        }
-    }
-    found.truncate(LISTED_MAX);
-    Ok(found)
+async fn inspect<'a, T, F: Future<Output = Result<T, StoreError>>>(
+    inspector: &'a Fact<Arc<dyn Diagnostics>>,
+    read: impl FnOnce(&'a dyn Diagnostics) -> F,
+) -> Fact<T> {
+    read(inspector.as_deref().map_err(String::clone)?).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -242,6 +242,8 @@ impl<'a> ActionsBenchmark<'a> {
             folder.join("bowline.yaml"),
             example
                 .replace("    callers:", "    open_calls_max: 1000000\n    callers:")
+                .replace("total: amount, per: [order], within: 365d", "field: amount")
+                .replace(r#", pattern: "^[a-z0-9-]+$""#, "")
                 .replace("client:support", "client:*"),
         )?;
         for line in ["approvals add-person reviewer --roles FINANCE", "apply -f bowline.yaml"] {

@@ -41,6 +41,9 @@ struct AppliedResource {
     /// Its ID, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    /// Whether it was disabled because the file no longer names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    disabled: bool,
 }
 
 /// List the applied files, with the resources that each created.

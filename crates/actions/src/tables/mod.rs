@@ -13,5 +13,4 @@ pub(crate) mod totals;
 
 use bowline_store::{Migration, migrations};
 
-pub(crate) const MIGRATIONS: &[Migration] =
-    migrations![89 "0089_named_actions_min_75", 93 "0093_lost_calls_min_75", 95 "0095_call_totals_min_75", 97 "0097_call_reports_min_96"];
+pub(crate) const MIGRATIONS: &[Migration] = migrations![89 "0089_named_actions_min_75", 93 "0093_lost_calls_min_75", 95 "0095_call_totals_min_75", 97 "0097_call_reports_min_96"];

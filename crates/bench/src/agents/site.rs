@@ -171,6 +171,9 @@ fn receiver_count(response: &[u8]) -> Result<u64, String> {
 
 /// Builds a message that expects no reply. `fields` selects its receivers, for example `{"to": NAME}`.
 pub(super) fn message(mut fields: Value) -> Bytes {
+    if fields.get("delivery").is_none() {
+        fields["delivery"] = json!("at_most_once");
+    }
     fields["performative"] = json!("inform");
     fields["content"] = message_content();
     fields.to_string().into()

@@ -73,6 +73,7 @@ impl TriggerMix {
         let record = |(place, condition): (u64, &Value)| condition_record(id(number * 8 + place), condition);
         TriggerRecord {
             trigger_id: id(number),
+            author: None,
             tenant_id: TenantId::new(id(number % self.organizations())),
             name: format!("trigger {number}"),
             description: None,

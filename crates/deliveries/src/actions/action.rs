@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_outbound::echo::ResponseSecretMasker;
+use bowline_outbound::input::TemplateOptions;
 use bowline_outbound::mcp::McpAction;
 use bowline_outbound::oauth::OAuthClient;
-use bowline_outbound::outcome::AttemptFailure;
+use bowline_outbound::outcome::{AttemptFailure, FailureCause, FailureCode, SendOutcome};
 use bowline_outbound::references::DeclaredSecrets;
 use bowline_outbound::timing::DeliveryTiming;
 use bowline_outbound::webhook::WebhookAction;
@@ -16,6 +17,7 @@ use bowline_types::Timestamp;
 use crate::channels::{EmailAction, NativeAction, NatsAction, NotificationAction, TelegramAction};
 use crate::retry::add_duration;
 use crate::tables::JobRecord;
+use crate::uncertainty::rules_out_effect;
 
 /// All valid values of the `action_type` column.
 pub(crate) const ACTION_TYPES: [&str; 13] = [
@@ -111,6 +113,10 @@ pub(crate) struct SendableAction {
     pub(crate) records_outcome: bool,
     /// Whether it waits until the EVM log that caused it is final.
     pub(crate) awaits_finality: bool,
+    /// Whether its templates fail on a field that the event lacks.
+    pub(crate) requires_fields: bool,
+    /// Whether it is sent again after an attempt that may have taken effect.
+    pub(crate) is_repeatable: bool,
     pub(crate) payload_use: super::original::OriginalPayloadInclusion,
     /// How long after its creation a job expires and is no longer worth delivering.
     pub(crate) deadline: Option<Duration>,
@@ -120,13 +126,33 @@ pub(crate) struct SendableAction {
     pub(crate) echoed_secrets: ResponseSecretMasker,
     /// The approximate memory usage of the action's template expressions, in bytes.
     pub(crate) expressions_bytes: usize,
-    /// The secret values that the references in a call's prepared request resolve to.
+    /// The secret values that references resolve to.
     pub(crate) declared_secrets: DeclaredSecrets,
     /// The OAuth client, which shares its tokens with the client of the action's channel.
     pub(crate) oauth: Option<OAuthClient>,
 }
 
 impl SendableAction {
+    pub(crate) fn template_options(&self) -> TemplateOptions {
+        TemplateOptions { secrets: self.declared_secrets.clone(), requires_fields: self.requires_fields }
+    }
+
+    /// Makes a failure permanent if a retry could repeat the effect.
+    pub(crate) fn without_unsafe_retry(&self, mut outcome: SendOutcome) -> SendOutcome {
+        if !self.is_repeatable
+            && let SendOutcome::Failed(failure) = &mut outcome
+            && matches!(failure.fault, FailureCause::Transient { .. })
+            && failure.code != FailureCode::OAuthToken
+            && !rules_out_effect(failure)
+        {
+            failure.fault = FailureCause::Action;
+            failure
+                .message
+                .push_str("; the tool may have run, and is not `idempotent`, so it is not called again");
+        }
+        outcome
+    }
+
     /// Returns the time after which a job is no longer delivered. A manually redelivered job has no deadline.
     pub(crate) fn deadline_of(&self, record: &JobRecord) -> Option<Timestamp> {
         if record.attempts_before_redelivery != 0 {

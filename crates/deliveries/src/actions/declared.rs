@@ -1,6 +1,6 @@
-//! The rules for where the settings of a named action may refer to its declared secrets.
+//! The rules for where the settings of an action may refer to its declared secrets.
 //!
-//! All other text in such a definition is visible to approvers and in proofs, so a setting that is always a
+//! All other text in a named action is visible to approvers and in proofs, so a setting that is always a
 //! credential must be a reference. The scheme, host, port and program can never be references.
 
 use std::collections::BTreeSet;
@@ -58,9 +58,35 @@ pub(super) fn validate(
     secrets: &DeclaredSecrets,
 ) -> Result<(), FieldProblem> {
     validate_values(action_type, secrets)?;
+    check_strings(config, |setting, path, source| {
+        reference_problem(setting, path, source, secrets)
+            .or_else(|| literal_credential_problem(setting, path, source))
+    })
+}
+
+/// Like [`validate`], for a trigger's action. Its credentials can be literal, because they are always encrypted.
+pub(super) fn validate_for_trigger(
+    action_type: &str,
+    config: &Map<String, Value>,
+    secrets: &DeclaredSecrets,
+) -> Result<(), FieldProblem> {
+    // An edit can keep these secrets only while the URL or program stays, which identifies no other type's receiver.
+    if !["rest", "mcp", "nats"].contains(&action_type) {
+        let problem =
+            FieldProblem::new(format!("config.{SECRETS}"), "applies only to the types rest, mcp and nats");
+        return if secrets.0.is_empty() { Ok(()) } else { Err(problem) };
+    }
+    validate_values(action_type, secrets).map_err(|problem| problem.with_prefix("config"))?;
+    check_strings(config, |setting, path, source| reference_problem(setting, path, source, secrets))
+}
+
+fn check_strings(
+    config: &Map<String, Value>,
+    problem_of: impl Fn(&str, &str, &str) -> Option<String>,
+) -> Result<(), FieldProblem> {
     for (setting, value) in config {
         for (path, source) in collect_strings(setting, value) {
-            if let Some(problem) = reference_problem(setting, &path, source, secrets) {
+            if let Some(problem) = problem_of(setting, &path, source) {
                 return Err(FieldProblem::new(format!("config.{path:.200}"), problem));
             }
         }
@@ -164,18 +190,8 @@ fn reference_problem(setting: &str, path: &str, source: &str, secrets: &Declared
     if let Some(name) = text.secrets().find(|name| !secrets.0.contains_key(*name)) {
         return Some(format!("refers to `{name}`, which `secrets` does not declare"));
     }
-    let member = path.split_once('.').map_or("", |(_, member)| member);
-    if text.secrets().next().is_none() {
-        let is_credential = match setting {
-            "headers" => is_credential_header(member),
-            ENV => is_credential_variable(member),
-            OAUTH => member == CLIENT_SECRET,
-            _ => ROTATABLE_SETTINGS.contains(&setting),
-        };
-        let problem = "is a credential, which approvers would see; declare it in `secrets`, and insert it with \
-                       `{{ secrets.NAME }}`";
-        return is_credential.then(|| problem.to_owned());
-    }
+    text.secrets().next()?;
+    let member = member_of(path);
     let takes_secrets = [&ROTATABLE_SETTINGS[..], &CONSTANT_SETTINGS, &TEMPLATE_SETTINGS]
         .iter()
         .any(|settings| settings.contains(&setting));
@@ -185,6 +201,22 @@ fn reference_problem(setting: &str, path: &str, source: &str, secrets: &Declared
     let is_url = ["url", "server_url"].contains(&setting);
     (is_url && authority_of(source).contains("{{"))
         .then(|| "the scheme, host and port cannot be secret".to_owned())
+}
+
+fn literal_credential_problem(setting: &str, path: &str, source: &str) -> Option<String> {
+    let is_credential = match setting {
+        "headers" => is_credential_header(member_of(path)),
+        ENV => is_credential_variable(member_of(path)),
+        OAUTH => member_of(path) == CLIENT_SECRET,
+        _ => ROTATABLE_SETTINGS.contains(&setting),
+    };
+    let problem = "is a credential, which approvers would see; declare it in `secrets`, and insert it with \
+                   `{{ secrets.NAME }}`";
+    (is_credential && parse_references(source).secrets().next().is_none()).then(|| problem.to_owned())
+}
+
+fn member_of(path: &str) -> &str {
+    path.split_once('.').map_or("", |(_, member)| member)
 }
 
 /// Every string in a setting, with its path.

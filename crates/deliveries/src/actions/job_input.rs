@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bowline_event_log::authorship::{is_node_agent, is_node_store};
-use bowline_outbound::input::{AttemptInput, TemplateEventSource};
+use bowline_outbound::input::{AttemptInput, TemplateEventSource, TemplateOptions};
 use bowline_outbound::outcome::AttemptFailure;
 use bowline_outbound::owner::JobOwner;
 use bowline_types::{AgentId, Timestamp, public_tenant};
@@ -37,10 +37,11 @@ pub(crate) fn attempt_input(
     record: &JobRecord,
     owner: JobOwner,
     owner_name: &str,
+    options: TemplateOptions,
     now: Timestamp,
 ) -> Result<AttemptInput, AttemptFailure> {
     let job = &record.job;
-    let source = event_source(job, owner, owner_name);
+    let source = event_source(job, owner, owner_name, options);
     source.check()?;
     let event_id = job.event_id.to_string();
     Ok(AttemptInput {
@@ -59,14 +60,19 @@ pub(crate) fn attempt_input(
 }
 
 /// Creates the source of a job's event. Templates refer to the owner as `KIND_id` and `KIND_name`.
-pub(super) fn event_source(job: &NewJob, owner: JobOwner, owner_name: &str) -> TemplateEventSource {
+pub(super) fn event_source(
+    job: &NewJob,
+    owner: JobOwner,
+    owner_name: &str,
+    options: TemplateOptions,
+) -> TemplateEventSource {
     let added = vec![
         ("job_id".to_owned(), job.job_id.to_string()),
         (format!("{}_id", owner.kind), owner.id.to_string()),
         (format!("{}_name", owner.kind), owner_name.to_owned()),
         ("event_id".to_owned(), job.event_id.to_string()),
     ];
-    TemplateEventSource::new(job.event.to_string(), added)
+    TemplateEventSource::new(job.event.to_string(), added, options)
 }
 
 fn is_node_event(job: &NewJob) -> bool {

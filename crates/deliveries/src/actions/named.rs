@@ -154,14 +154,14 @@ impl ActionRecord {
     /// Builds the text that is stored in [`Self::config`] for a named action.
     pub fn named_config(config: &Map<String, Value>, declares_secrets: bool) -> String {
         let mut config = config.clone();
-        // No trigger can have this setting, so its presence identifies a named action.
+        // In a trigger, this setting is an object, so a boolean identifies a named action.
         config.insert(SECRETS.to_owned(), Value::Bool(declares_secrets));
         Value::Object(config).to_string()
     }
 
     /// Whether this record belongs to a named action.
     pub(super) fn is_named(&self) -> bool {
-        parse_json_object(&self.config).is_ok_and(|config| config.contains_key(SECRETS))
+        parse_json_object(&self.config).is_ok_and(|config| config.get(SECRETS).is_some_and(Value::is_boolean))
     }
 }
 
@@ -206,6 +206,12 @@ impl ActionExecutor {
         let text = secrets.get(WHOLE_CONFIG).map_or(record.config.as_str(), |text| text.as_str());
         let mut config = parse_json_object(text)
             .map_err(|problem| AttemptFailure::caused_by_action(FailureCode::ActionUnreadable, problem))?;
+        if config.get(SECRETS).is_some_and(Value::is_object) {
+            restore_secrets(&mut config, &secrets);
+            return DecryptedActionConfig::of_trigger(config).map_err(|problem| {
+                AttemptFailure::caused_by_action(FailureCode::ActionUnreadable, problem.to_string())
+            });
+        }
         if config.remove(SECRETS) != Some(Value::Bool(true)) {
             restore_secrets(&mut config, &secrets);
             return Ok(DecryptedActionConfig { config, declared: None });
@@ -218,6 +224,28 @@ impl ActionExecutor {
 }
 
 impl DecryptedActionConfig {
+    /// Separates the setting `secrets` of a trigger's action from its other settings.
+    pub(super) fn of_trigger(mut config: Map<String, Value>) -> Result<Self, FieldProblem> {
+        let Some(secrets) = config.remove(SECRETS) else { return Ok(Self { config, declared: None }) };
+        let secrets: BTreeMap<String, String> = serde_json::from_value(secrets)
+            .map_err(|_| FieldProblem::new(format!("config.{SECRETS}"), "must be an object of strings"))?;
+        let secrets = secrets.into_iter().map(|(name, value)| (name, Zeroizing::new(value)));
+        Ok(Self { config, declared: Some(DeclaredSecrets(secrets.collect())) })
+    }
+
+    /// Like [`Self::of_trigger`] for submitted settings. Returns them as a delivery channel parses them.
+    pub(super) fn validate_for_trigger(
+        action_type: &str,
+        config: Map<String, Value>,
+    ) -> Result<(Map<String, Value>, DeclaredSecrets), FieldProblem> {
+        let open = Self::of_trigger(config)?;
+        let secrets = open.declared.clone().unwrap_or_default();
+        declared::validate_for_trigger(action_type, &open.config, &secrets)?;
+        let sendable =
+            open.sendable_config().map_err(|failure| FieldProblem::new("config", failure.message))?;
+        Ok((sendable, secrets))
+    }
+
     /// Returns the settings in the form that a delivery channel parses.
     pub(super) fn sendable_config(&self) -> Result<Map<String, Value>, AttemptFailure> {
         match &self.declared {

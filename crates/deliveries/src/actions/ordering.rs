@@ -93,7 +93,7 @@ impl OrderingRule {
     }
 
     fn render(&self, job: &NewJob) -> Option<String> {
-        let source = job_input::event_source(job, job.owner, &self.owner_name);
+        let source = job_input::event_source(job, job.owner, &self.owner_name, Default::default());
         let fields = match source.tree_bytes > JSON_TREE_BYTES_MAX {
             true => source.fields().ok()?,
             false => source.fields_named(&self.fields.iter().map(String::as_str).collect()).ok()?,

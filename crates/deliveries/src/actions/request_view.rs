@@ -124,7 +124,10 @@ impl DeliveryService {
         }
         let (attempt, at) =
             attempt.map_or((1, record.due_at), |recorded| (recorded.attempt, recorded.executed_at));
-        let view = match job_input::attempt_input(&record, job_owner, &owner.name, at) {
+        // The secrets are replaced before rendering, because masking cannot recognize every escaped form.
+        let mut options = action.template_options();
+        options.secrets.0.values_mut().for_each(|value| MASK.clone_into(value));
+        let view = match job_input::attempt_input(&record, job_owner, &owner.name, options, at) {
             Ok(input) => {
                 self.0.actions.describe(&action, &AttemptInput { attempt, signed_event, ..input }).await
             }

@@ -7,6 +7,7 @@
 
 use bowline_outbound::echo::MASK;
 use bowline_outbound::oauth::OAUTH;
+use bowline_outbound::references::SECRETS;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -110,8 +111,10 @@ fn for_each_secret(config: &mut Map<String, Value>, visit: &mut SecretVisitor<'_
             whole(format!("headers.{lower}"), value);
         }
     }
-    for (name, value) in config.get_mut(ENV).and_then(Value::as_object_mut).into_iter().flatten() {
-        whole(format!("{ENV}.{name}"), value);
+    for setting in [ENV, SECRETS] {
+        for (name, value) in config.get_mut(setting).and_then(Value::as_object_mut).into_iter().flatten() {
+            whole(format!("{setting}.{name}"), value);
+        }
     }
     if let Some(value) = config.get_mut(OAUTH).and_then(|oauth| oauth.get_mut(CLIENT_SECRET)) {
         whole(format!("{OAUTH}.{CLIENT_SECRET}"), value);

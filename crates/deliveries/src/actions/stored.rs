@@ -3,12 +3,14 @@
 //! Nothing here sends a request.
 
 use bowline_outbound::problem::FieldProblem;
+use bowline_outbound::settings::MISSING_FIELDS;
 use bowline_outbound::signature::{SECRETS_MAX, SigningSecret};
 use bowline_types::{TenantId, Timestamp};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::action::ActionChannelKind;
+use super::named::DecryptedActionConfig;
 use super::rules::{
     ActionSettingsProcessor, ActionValidationContext, SealedActionConfig, SecretRotation, differing_keys,
 };
@@ -30,8 +32,9 @@ impl ActionSettingsProcessor for ActionExecutor {
         before: Option<&ActionRecord>,
     ) -> Vec<FieldProblem> {
         let ActionValidationContext { tenant_id, template_names: names } = scope;
-        match self.restore_masked_secrets(tenant_id, config, before) {
-            Ok(config) => match self.parse(tenant_id, action_type, &config, names) {
+        let config = self.restore_masked_secrets(tenant_id, config, before);
+        match config.and_then(|config| DecryptedActionConfig::validate_for_trigger(action_type, config)) {
+            Ok((config, _)) => match self.parse(tenant_id, action_type, &config, names) {
                 Ok(ActionChannelKind::Telegram(action)) => action.problems(),
                 Ok(_) => Vec::new(),
                 Err(problems) => problems,
@@ -86,7 +89,7 @@ impl ActionSettingsProcessor for ActionExecutor {
         config: &Map<String, Value>,
         stored: &ActionRecord,
     ) -> Vec<String> {
-        let mut old = parse_json_object(&stored.config).unwrap_or_default();
+        let mut old = visible_settings(stored);
         let mut new = config.clone();
         let binding = SecretBinding { tenant_id, action_id: stored.action_id };
         let mut secrets = self.vault.open(binding, stored.sealed.as_deref()).unwrap_or_default();
@@ -99,8 +102,15 @@ impl ActionSettingsProcessor for ActionExecutor {
     fn masked(&self, action: &ActionRecord) -> Value {
         // Secrets are extracted on save, but the record may contain values that an earlier release did not
         // treat as secrets.
-        let mut config = parse_json_object(&action.config).unwrap_or_default();
+        let mut config = visible_settings(action);
         drop(extract_secrets(&mut config));
         Value::Object(config)
     }
+}
+
+/// The stored settings, without the null that stands for the default of `missing_fields`.
+fn visible_settings(action: &ActionRecord) -> Map<String, Value> {
+    let mut config = parse_json_object(&action.config).unwrap_or_default();
+    config.retain(|name, value| name != MISSING_FIELDS || !value.is_null());
+    config
 }

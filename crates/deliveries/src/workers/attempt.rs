@@ -293,6 +293,10 @@ impl AttemptRunner {
         began: Timestamp,
         took: Duration,
     ) {
+        let outcome = match &job.action {
+            Ok(action) if job.owner.kind != CALL_OWNER => action.without_unsafe_retry(outcome),
+            _ => outcome,
+        };
         let attempts_max = match &job.action {
             // The call decides when its attempts are exhausted, and then reports a permanent failure.
             Ok(_) if job.owner.kind == CALL_OWNER => job.claimed.attempts.saturating_add(1),
@@ -339,7 +343,9 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     }
     let checked = async {
         let event = runner.load_event(&job).await?;
-        let awaits_finality = job.action.as_ref().is_ok_and(|action| action.awaits_finality);
+        // A call's definition has its own `await_finality`.
+        let awaits_finality =
+            job.owner.kind != CALL_OWNER && job.action.as_ref().is_ok_and(|action| action.awaits_finality);
         let admitted =
             cause::admit(&runner.context, &job.claimed, &event.record.job.event, awaits_finality).await?;
         Ok::<_, StoreError>((event, admitted))
@@ -410,6 +416,12 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
                 }
             }
         }
+        Ok(action) if job.claimed.was_interrupted && !action.is_repeatable => {
+            SendOutcome::Failed(AttemptFailure::transient(
+                FailureCode::Shutdown,
+                "a process stopped while it had claimed the delivery",
+            ))
+        }
         _ => attempt(&runner, &job, event, permit).await,
     };
     let took = since.elapsed();
@@ -455,7 +467,13 @@ async fn attempt(
     };
     let span = OpenSpan::begin(SpanKind::Client, job.trace);
     let now = runner.context.clock.now();
-    let mut input = match job_input::attempt_input(&event.record, job.owner, &job.prepared_owner.name, now) {
+    let mut input = match job_input::attempt_input(
+        &event.record,
+        job.owner,
+        &job.prepared_owner.name,
+        action.template_options(),
+        now,
+    ) {
         Ok(input) => input,
         Err(failure) => return SendOutcome::Failed(failure),
     };

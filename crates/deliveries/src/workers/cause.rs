@@ -10,6 +10,7 @@ use bowline_store::StoreError;
 use bowline_types::EventId;
 
 use super::conclusion::{ClaimedJobResult, RequeueReason, cancel, requeue};
+use crate::dispatch::CALL_OWNER;
 use crate::service::DeliveryContext;
 use crate::tables::ClaimedJob;
 
@@ -31,15 +32,16 @@ pub(super) async fn admit(
         event_id: job.event_id,
         event_text,
         is_native: ActionKind::parse(&job.action_type).is_some(),
+        is_call: job.owner.kind == CALL_OWNER,
         is_repeated: job.attempts > 1 || job.last_error.is_some(),
         is_manual_retry: job.attempts_before_redelivery > 0,
         awaits_finality,
     };
     Ok(match automation.admit(GatedEffect::Delivery(delivery)).await? {
         GateVerdict::Go(permit) => Ok(permit),
-        GateVerdict::Wait { interval, reason } => {
+        GateVerdict::Wait { code, interval, reason } => {
             let mut waiting = requeue(job, interval, RequeueReason::Busy, context.clock.now());
-            waiting.report.error = Some(format!("NOT_FINAL: {reason}"));
+            waiting.report.error = Some(format!("{code}: {reason}"));
             Err(waiting)
         }
         GateVerdict::Stop(reason) => Err(cancel(job, stop_message(&reason))),

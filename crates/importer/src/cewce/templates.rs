@@ -168,7 +168,7 @@ fn translate(
         on_chain: row.on_chain_id.is_some() && has_chain,
         fields: Vec::new(),
         require_version: false,
-        distinct_approvers: false,
+        distinct_approvers: None,
         require_passkey: false,
         document_roles: Roles::new(),
         explicit_outcomes: false,

@@ -99,6 +99,7 @@ impl<'a> TriggerMatchingHandover<'a> {
         self.pause().await?;
         let mut rewinds = Vec::new();
         for (chain_id, block) in first_blocks {
+            self.trigger_importer.match_history(stream_of(chain_id)).await?;
             let matched = self.trigger_importer.matched_through(stream_of(chain_id)).await?;
             let position = self.position(import, chain_id, block, matched).await?;
             if position < matched {

@@ -125,9 +125,11 @@ async fn mark_whether_behind(
     let store = &import.line.store;
     let mut is_behind = false;
     for found in streams {
-        let head = store.head(StreamId::new(found.tenant_id, found.store_id)).await?;
+        let stream = StreamId::new(found.tenant_id, found.store_id);
         let assigned = found.last.max(found.counter).unwrap_or(0);
-        is_behind |= assigned > head.map_or(0, |head| head.head).cast_signed();
+        let lacks_events = assigned > store.head(stream).await?.map_or(0, |head| head.head).cast_signed();
+        bowline_store::imported_streams::set_behind(&store.engine(), stream, lacks_events).await?;
+        is_behind |= lacks_events;
     }
     unfinished::mark(&store.engine(), installation, is_behind).await?;
     Ok(is_behind)

@@ -145,15 +145,18 @@ pub(super) async fn check(
 ) -> Result<Json<ItemResponse<WriteCheck>>, ApiError> {
     let tenant_id = member.require_single_organization(Permission::Admin)?;
     let engine = state.line.store.engine();
-    validate(&name, &request)?;
+    let shared_key = validate(&name, &request)?;
     let sources = tables::list(&engine, tenant_id, None).await?;
-    let is_new = sources.iter().all(|source| source.name != name);
+    let stored = sources.iter().find(|source| source.name == name);
+    let is_new = stored.is_none();
+    let stored_keys = stored.and_then(|source| state.key.open(source));
+    let changes_settings = stored_keys.is_none_or(|(keys, _)| keys.current != shared_key);
     let count = QuotaDemand::new(
         "inbound sources per organization",
         SOURCES_MAX.unsigned_abs(),
         sources.len() as u64,
     );
-    Ok(data(WriteCheck { quotas: vec![count.adding(is_new.into())] }))
+    Ok(data(WriteCheck { quotas: vec![count.adding(is_new.into())], changes_settings }))
 }
 
 /// Delete an inbound source. Its events remain.

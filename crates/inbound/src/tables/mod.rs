@@ -3,11 +3,13 @@
 //! Nothing is cached, so a changed or deleted source takes effect at once in every process.
 
 use bowline_runtime::RotatingKey;
+use bowline_store::continuity::LastingChange;
 use bowline_store::sealed_columns::{ReencryptionStatements, SealedColumn};
-use bowline_store::sql::{decode, sql};
-use bowline_store::{Engine, Migration, StoreError, migrations};
+use bowline_store::sql::{Statement, StatementError, decode, sql};
+use bowline_store::{Engine, Migration, StoreError, Tx, migrations};
 use bowline_types::TenantId;
 
+use crate::carry::SOURCES;
 use crate::source::InboundSourceRecord;
 
 pub(crate) const MIGRATIONS: &[Migration] = migrations![77 "0077_inbound_sources_min_75"];
@@ -56,6 +58,16 @@ pub(crate) async fn list(
 
 /// Creates or replaces a source. Returns `false` if the tenant already has [`SOURCES_MAX`] other sources.
 pub(crate) async fn put(engine: &Engine, source: InboundSourceRecord) -> Result<bool, StoreError> {
+    let change = LastingChange::new(source.stream.tenant_id, &source.name, ());
+    put_as(engine, source, change).await
+}
+
+/// Like [`put`], with the change to record.
+pub(crate) async fn put_as(
+    engine: &Engine,
+    source: InboundSourceRecord,
+    change: LastingChange,
+) -> Result<bool, StoreError> {
     let upsert = "INSERT INTO inbound_sources (tenant_id, store_id, name, format, sealed_key)
          SELECT $1, $2, $3, $4, $5 WHERE (SELECT count(*) FROM inbound_sources WHERE tenant_id = $1 AND name <> $3) < $6
          ON CONFLICT (tenant_id, name) DO UPDATE
@@ -65,14 +77,28 @@ pub(crate) async fn put(engine: &Engine, source: InboundSourceRecord) -> Result<
     let changed = engine.transact(move |tx| {
         Box::pin(async move {
             tx.lock(LIMIT_LOCK).await?;
-            upsert.execute(tx).await
+            write(tx, upsert, change).await
         })
     });
-    Ok(changed.await? > 0)
+    changed.await
 }
 
 /// Deletes a source. Returns `false` if it did not exist.
 pub(crate) async fn delete(engine: &Engine, tenant_id: TenantId, name: String) -> Result<bool, StoreError> {
+    delete_as(engine, LastingChange::new(tenant_id, name, ())).await
+}
+
+/// Like [`delete`], with the change to record.
+pub(crate) async fn delete_as(engine: &Engine, change: LastingChange) -> Result<bool, StoreError> {
     let delete = sql("DELETE FROM inbound_sources WHERE tenant_id = $1 AND name = $2");
-    Ok(delete.bind(tenant_id).bind(name).change(engine).await? > 0)
+    let delete = delete.bind(change.tenant_id).bind(&change.name);
+    engine.transact(move |tx| Box::pin(write(tx, delete, change))).await
+}
+
+/// Runs a statement, and records the change if it affected a source.
+async fn write(tx: &mut Tx<'_>, statement: Statement, change: LastingChange) -> Result<bool, StatementError> {
+    if statement.execute(tx).await? == 0 {
+        return Ok(false);
+    }
+    change.record(tx, SOURCES).await.map(|()| true)
 }

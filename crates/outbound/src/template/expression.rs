@@ -112,6 +112,11 @@ impl TemplateExpression {
         })
     }
 
+    /// Whether it is a field with a `default` filter.
+    pub(super) fn has_default(&self) -> bool {
+        matches!(tokens(&replace_string_literals(&self.0))[..], [_, "|", "default" | "d", ..])
+    }
+
     /// Returns the source, unless it contains a `default` filter or an `if`.
     pub(super) fn unguarded_source(&self) -> Option<&str> {
         let code = replace_string_literals(&self.0);

@@ -7,12 +7,12 @@ pub enum AllowedTemplateVariables<'a> {
     Any,
     /// Any name, in an action that was already accepted. Limits on new templates do not apply.
     Stored,
-    /// The given names, plus those that every job has: `job_id` and `event_id`.
+    /// The given names, plus those that every job has.
     These(&'a [&'a str]),
 }
 
 /// Template names that every job has.
-const COMMON_JOB_NAMES: [&str; 2] = ["job_id", "event_id"];
+const COMMON_JOB_NAMES: [&str; 3] = ["job_id", "event_id", crate::references::SECRETS];
 
 impl AllowedTemplateVariables<'_> {
     pub fn allows(&self, name: &str) -> bool {

@@ -26,7 +26,7 @@ pub struct RenderContext<'a> {
     sizes: HashMap<String, usize>,
     output_bytes_left: usize,
     work_bytes_left: usize,
-    requires_fields: bool,
+    pub(super) requires_fields: bool,
     /// The name that error messages use for the source of the fields.
     source: &'static str,
 }
@@ -88,21 +88,28 @@ impl<'a> RenderContext<'a> {
             return Err(TemplateError(problem));
         }
         self.charge_work(output_bytes_max.saturating_mul(cost.steps))?;
-        if self.requires_fields {
+        // The strict engine would reject `a.b | default(1)` if `a` is missing too.
+        let is_present = expression.as_plain_path().is_some_and(|path| !self.fields.at(path).is_undefined());
+        if self.requires_fields && !is_present && !expression.has_default() {
             let strict =
-                expression.compile_strict().and_then(|compiled| compiled.eval(self.fields.0.clone()));
-            let missing = cost.paths.iter().find(|path| self.fields.at(path).is_undefined());
+                expression.compile_strict().and_then(|compiled| compiled.eval(self.fields.values.clone()));
+            // The paths also include keywords and numbers.
+            let is_variable =
+                |path: &str| expression.names().into_iter().any(|name| path.split('.').next() == Some(&name));
+            let missing =
+                cost.paths.iter().find(|path| self.fields.at(path).is_undefined() && is_variable(path));
             return match (strict, missing) {
                 (Ok(value), _) if !value.is_undefined() => Ok(value),
+                // An `if` without `else` has no value when its condition is false.
+                (Ok(value), None) => Ok(value),
                 (Err(error), None) => Err(TemplateError(format_engine_error(&error))),
                 (_, Some(path)) => Err(TemplateError(format!("the {} has no field `{path}`", self.source))),
-                (Ok(_), None) => Err(TemplateError("an expression has no value".to_owned())),
             };
         }
         if let Some(path) = expression.as_plain_path() {
             return Ok(self.fields.at(path));
         }
-        let value = expression.compile().and_then(|compiled| compiled.eval(self.fields.0.clone()));
+        let value = expression.compile().and_then(|compiled| compiled.eval(self.fields.values.clone()));
         value.map_err(|error| TemplateError(format_engine_error(&error)))
     }
 
@@ -110,6 +117,11 @@ impl<'a> RenderContext<'a> {
     fn size(&mut self, path: &str) -> Result<usize, TemplateError> {
         if let Some(size) = self.sizes.get(path) {
             return Ok(*size);
+        }
+        if self.fields.is_omitted(path) {
+            return Err(TemplateError(format!(
+                "`{path}` is too large for a template; send the whole event instead"
+            )));
         }
         let value = self.fields.at(path);
         let size = if value.is_undefined() { 0 } else { text_bytes(&value, EXPRESSION_OUTPUT_BYTES_MAX) };

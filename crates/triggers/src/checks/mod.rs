@@ -4,12 +4,11 @@
 //! Checks never gather facts themselves. If there are no triggers, there is nothing to evaluate. The fix in a
 //! finding always names a real command or setting.
 
+mod definitions;
 mod endpoints;
-pub(crate) mod finality;
 mod matching;
 mod protection;
 mod servers;
-mod signers;
 
 use bowline_deliveries::UnauthorizedDestinationSender;
 use bowline_runtime::{CheckFinding, Fact, HealthCheck};
@@ -29,11 +28,12 @@ pub struct TriggerFacts {
     pub waiting_jobs: Fact<u64>,
     /// Endpoints that the node disabled in the last week because their receivers were failing.
     pub disabled_endpoints: Fact<Vec<DisabledEndpoint>>,
-    /// The first few triggers that select one of the node's own event types without checking who signed the
-    /// event, each with that event type.
-    pub triggers_without_signer_check: Fact<Vec<(String, String)>>,
-    /// The first few triggers that call a contract in response to EVM logs without `await_finality`.
-    pub payments_without_finality: Fact<Vec<uuid::Uuid>>,
+    /// The first few triggers whose templates render a missing field as empty, without saying so.
+    pub with_lenient_templates: Fact<Vec<uuid::Uuid>>,
+    /// The first few triggers with a `not_followed_by` that lacks `same`.
+    pub without_correlation: Fact<Vec<uuid::Uuid>>,
+    /// The first few triggers whose author's last API key was revoked.
+    pub with_revoked_author: Fact<Vec<uuid::Uuid>>,
     /// The triggers and endpoints that reach a protected destination without an administrator's consent.
     pub unadopted: Fact<Vec<UnauthorizedDestinationSender>>,
     /// The current time on this machine.
@@ -58,14 +58,19 @@ pub const CHECKS: &[HealthCheck<TriggerFacts>] = &[
         evaluate: endpoints::check_disabled_endpoints,
     },
     HealthCheck {
-        name: "signed_by",
-        about: "no trigger takes a client's event for the node's",
-        evaluate: signers::check_signers,
+        name: "missing_fields",
+        about: "no template hides a missing field",
+        evaluate: definitions::check_missing_fields,
     },
     HealthCheck {
-        name: "payment_finality",
-        about: "no contract is called for a log that is not final",
-        evaluate: finality::payment_finality,
+        name: "follow_ups",
+        about: "every not_followed_by says which events belong together",
+        evaluate: definitions::check_correlation,
+    },
+    HealthCheck {
+        name: "trigger_authors",
+        about: "no trigger or endpoint waits for adoption",
+        evaluate: definitions::check_authors,
     },
     HealthCheck {
         name: "protected_destinations",

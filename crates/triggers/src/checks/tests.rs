@@ -50,8 +50,9 @@ fn healthy_facts() -> TriggerFacts {
         matching: Ok(matching),
         waiting_jobs,
         disabled_endpoints,
-        triggers_without_signer_check: Ok(Vec::new()),
-        payments_without_finality: Ok(Vec::new()),
+        with_lenient_templates: Ok(Vec::new()),
+        without_correlation: Ok(Vec::new()),
+        with_revoked_author: Ok(Vec::new()),
         unadopted: Ok(Vec::new()),
         now: ago(0),
     }
@@ -123,9 +124,19 @@ fn each_problem_is_reported_by_exactly_one_check() {
         (facts_with_disabled_endpoint(OutageReason::Gone), "endpoints", CheckStatus::Warn),
         (facts_with_disabled_endpoint(OutageReason::Failing), "endpoints", CheckStatus::Warn),
         (
-            healthy_facts_with(|facts| facts.triggers_without_signer_check = Ok(vec![Default::default()])),
-            "signed_by",
+            healthy_facts_with(|facts| facts.with_lenient_templates = Ok(vec![Default::default()])),
+            "missing_fields",
             CheckStatus::Warn,
+        ),
+        (
+            healthy_facts_with(|facts| facts.without_correlation = Ok(vec![Default::default()])),
+            "follow_ups",
+            CheckStatus::Warn,
+        ),
+        (
+            healthy_facts_with(|facts| facts.with_revoked_author = Ok(vec![Default::default()])),
+            "trigger_authors",
+            CheckStatus::Fail,
         ),
         (
             healthy_facts_with(|facts| facts.unadopted = Ok(vec![legacy])),
@@ -155,9 +166,10 @@ fn checks_without_facts_are_skipped_with_reason() {
         store: Err("no connection".to_owned()),
         matching: Err("no connection".to_owned()),
         waiting_jobs: Err("no connection".to_owned()),
-        payments_without_finality: Err("no connection".to_owned()),
+        with_lenient_templates: Err("no connection".to_owned()),
+        without_correlation: Err("no connection".to_owned()),
         unadopted: Err("no connection".to_owned()),
-        triggers_without_signer_check: Err("no connection".to_owned()),
+        with_revoked_author: Err("no connection".to_owned()),
         disabled_endpoints: Err("no connection".to_owned()),
         now: ago(0),
     };

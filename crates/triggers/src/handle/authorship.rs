@@ -10,8 +10,10 @@ use uuid::Uuid;
 
 use super::Handle;
 use crate::endpoint_ref::endpoint_of;
-use crate::tables::{PutTriggerOutcome, TriggerQuota, TriggerRecord, TriggerWriteAttribution};
-use crate::{MissingTriggerResource, TriggerError, rules};
+use crate::tables::{
+    PutTriggerOutcome, TriggerAuthorKey, TriggerQuota, TriggerRecord, TriggerWriteAttribution,
+};
+use crate::{MissingTriggerResource, TriggerError, rules, trigger_owner};
 
 /// On whose behalf a [`Handle`] writes.
 #[derive(Debug, Clone)]
@@ -19,9 +21,12 @@ pub(crate) enum TriggerEditor {
     /// The node itself, for example when it creates an agent's subscription. Triggers written this way have
     /// no access to protected destinations.
     Node,
-    Administrator,
-    /// A credential without the `admin` permission. `Deliveries` provides the protected destinations.
-    Writer(DeliveryService),
+    /// An administrator, and the prefix of the API key if there is one.
+    Administrator { key: Option<String> },
+    /// A credential without the `admin` permission. `deliveries` provides the protected destinations.
+    Writer { deliveries: DeliveryService, key: Option<String> },
+    /// An import from another product. It has a writer's permissions, and its definitions keep their meaning.
+    Importer(DeliveryService),
 }
 
 impl Handle {
@@ -44,6 +49,8 @@ impl Handle {
         if expected != record.revision {
             return Err(TriggerError::Changed { revision: record.revision });
         }
+        let was_parked = record.is_author_revoked();
+        let record = TriggerRecord { author: self.editor_key(), ..record };
         let bytes = rules::trigger_memory_bytes(&record).unwrap_or(0);
         let quota = TriggerQuota { bytes, triggers_max: u64::MAX, bytes_max: u64::MAX };
         let tables = &self.0.tables;
@@ -51,7 +58,14 @@ impl Handle {
             .put_attributed(record.clone(), Some(expected), quota, TriggerWriteAttribution::Administrator)
             .await?
         {
-            PutTriggerOutcome::Written(revision) => Ok(TriggerRecord { revision, ..record }),
+            PutTriggerOutcome::Written(revision) => {
+                if was_parked {
+                    // Jobs that were in flight when it was parked resume with the parked ones.
+                    self.0.jobs.park_jobs(trigger_owner(id)).await?;
+                }
+                self.park_or_resume_jobs(id, record.delivers()).await?;
+                Ok(TriggerRecord { revision, ..record })
+            }
             PutTriggerOutcome::Absent => Err(TriggerError::Absent(MissingTriggerResource::Trigger)),
             PutTriggerOutcome::Changed(revision) => Err(TriggerError::Changed { revision }),
             PutTriggerOutcome::TooMany { max } => Err(TriggerError::TooMany { max }),
@@ -61,7 +75,7 @@ impl Handle {
 
     /// Checks that the editor may manage a stored trigger or endpoint. The check passes if `id` does not exist.
     pub(crate) async fn authorize_stored(&self, tenant_id: TenantId, id: Uuid) -> Result<(), TriggerError> {
-        if matches!(self.editor(), TriggerEditor::Writer(_))
+        if matches!(self.editor(), TriggerEditor::Writer { .. } | TriggerEditor::Importer(_))
             && let Some(record) = self.trigger_or_endpoint(tenant_id, id).await?
         {
             self.authorize_write(None, &record).await?;
@@ -78,11 +92,13 @@ impl Handle {
         match self.editor() {
             TriggerEditor::Node => Ok(TriggerWriteAttribution::Writer),
             // An administrator who only disables or renames a trigger does not vouch for its actions.
-            TriggerEditor::Administrator if before.is_some_and(|before| has_same_actions(before, record)) => {
+            TriggerEditor::Administrator { .. }
+                if before.is_some_and(|before| has_same_actions(before, record)) =>
+            {
                 Ok(TriggerWriteAttribution::Unchanged)
             }
-            TriggerEditor::Administrator => Ok(TriggerWriteAttribution::Administrator),
-            TriggerEditor::Writer(deliveries) => {
+            TriggerEditor::Administrator { .. } => Ok(TriggerWriteAttribution::Administrator),
+            TriggerEditor::Writer { deliveries, .. } | TriggerEditor::Importer(deliveries) => {
                 let protected = deliveries.protected_destinations(record.tenant_id).await?;
                 if !protected.is_empty() {
                     if let Some(before) = before {
@@ -93,6 +109,23 @@ impl Handle {
                 Ok(TriggerWriteAttribution::Writer)
             }
         }
+    }
+
+    /// Makes the editor the author of new or changed actions. Only an administrator replaces a revoked author.
+    pub(super) fn record_author_key(&self, before: Option<&TriggerRecord>, record: &mut TriggerRecord) {
+        let may_replace =
+            !record.is_author_revoked() || matches!(self.editor(), TriggerEditor::Administrator { .. });
+        if may_replace && !before.is_some_and(|before| has_same_actions(before, record)) {
+            record.author = self.editor_key();
+        }
+    }
+
+    fn editor_key(&self) -> Option<TriggerAuthorKey> {
+        let prefix = match self.editor() {
+            TriggerEditor::Administrator { key } | TriggerEditor::Writer { key, .. } => key.clone()?,
+            TriggerEditor::Node | TriggerEditor::Importer(_) => return None,
+        };
+        Some(TriggerAuthorKey { prefix, written_at: self.now(), is_revoked: false })
     }
 
     async fn check_destinations(

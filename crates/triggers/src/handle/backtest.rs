@@ -146,6 +146,7 @@ impl Handle {
         let name = BacktestCursor::fingerprint(&record, &query);
         let following = NotFollowedByCondition::compile(&record).map_err(TriggerError::Invalid)?;
         let mut run = BacktestRun::new(rule, following.map(FollowUpTracker::new), &query);
+        run.type_owners = rules::signer::EventTypeOwners::read(&self.0.dependencies.ports, tenant_id).await?;
         let mut resumed = None;
         if let Some(text) = &query.cursor {
             let cursor = BacktestCursor::decode(text, &name).ok_or_else(|| {
@@ -248,6 +249,7 @@ impl Handle {
 /// The state of a running back-test.
 struct BacktestRun {
     rule: rules::TriggerRule,
+    type_owners: rules::signer::EventTypeOwners,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
     fired_max: usize,
@@ -267,6 +269,7 @@ impl BacktestRun {
     fn new(rule: rules::TriggerRule, unfollowed: Option<FollowUpTracker>, query: &BacktestQuery) -> Self {
         Self {
             rule,
+            type_owners: rules::signer::EventTypeOwners::default(),
             since: query.since,
             until: query.until,
             fired_max: query.fired_max.unwrap_or(LISTED_FIRINGS_LIMITS.0).min(LISTED_FIRINGS_LIMITS.1),
@@ -295,7 +298,10 @@ impl BacktestRun {
         if late.is_some_and(|late| late >= reach * 1_000_000 && !facts.is_retraction) {
             self.is_past_range = true;
         }
-        if let Some(unfollowed) = &mut self.follow_up_tracker {
+        let has_wrong_signer = self.type_owners.signer_problem(&facts).is_some();
+        if let Some(unfollowed) = &mut self.follow_up_tracker
+            && (!has_wrong_signer || unfollowed.chooses_signer())
+        {
             let fired = unfollowed.process_event(&facts, event.receipt.sequence_number);
             self.fire_unfollowed(fired);
         }
@@ -318,7 +324,7 @@ impl BacktestRun {
             self.reverse(&facts, ConditionStateReversal::Remove);
             return;
         }
-        if !self.rule.passes(&facts) {
+        if !self.rule.passes(&facts) || (has_wrong_signer && !self.rule.chooses_signer()) {
             return;
         }
         let names = state_names(&self.rule);

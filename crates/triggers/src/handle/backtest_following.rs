@@ -72,6 +72,10 @@ impl FollowUpTracker {
         self.following.window_secs
     }
 
+    pub(super) fn chooses_signer(&self) -> bool {
+        self.following.chooses_signer
+    }
+
     /// The approximate memory used by pending events, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.state.firsts.len() * PENDING_EVENT_BYTES

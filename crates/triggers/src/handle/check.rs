@@ -33,7 +33,15 @@ impl Handle {
     ) -> Result<WriteCheck, TriggerError> {
         let before = self.load_record(tenant_id, trigger_id).await?;
         let input = compose::apply_changes(self.view(&before).into_input(), changes);
-        self.check_put(Some(&before), &self.validate_next(&before, input, PLANNED_ENDPOINTS).await?).await
+        let actions = input.actions.clone();
+        let record = self.validate_next(&before, input, PLANNED_ENDPOINTS).await?;
+        let changes_settings = actions.iter().zip(&record.actions).any(|(given, action)| {
+            let stored = before.actions.iter().find(|stored| stored.action_id == action.action_id);
+            stored.is_none_or(|stored| {
+                !self.action_rules().changed_settings(tenant_id, &given.config, stored).is_empty()
+            })
+        });
+        Ok(WriteCheck { changes_settings, ..self.check_put(Some(&before), &record).await? })
     }
 
     /// Validates the input and builds the record of a new trigger. The `planned` endpoints need not exist.
@@ -104,6 +112,6 @@ impl Handle {
         if is_exempt {
             quotas.iter_mut().for_each(|quota| quota.required = 0);
         }
-        Ok(WriteCheck { quotas })
+        Ok(WriteCheck { quotas, changes_settings: before.is_none() })
     }
 }

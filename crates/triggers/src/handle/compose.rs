@@ -52,6 +52,7 @@ pub(super) fn blank_record(tenant_id: TenantId, now: Timestamp) -> TriggerRecord
         created_at: now,
         updated_at: now,
         revision: 0,
+        author: None,
     }
 }
 
@@ -145,6 +146,7 @@ pub(super) fn updated_record(
         created_at: before.created_at,
         updated_at: now,
         revision: before.revision,
+        author: before.author,
     })
 }
 

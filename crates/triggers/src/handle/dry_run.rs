@@ -10,6 +10,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{EventSummary, Explanation, Handle, ScopeCheck, compose};
+use crate::rules::signer::EventTypeOwners;
 use crate::rules::{self, EventFacts, StoredConditionState};
 use crate::streams::tenant_streams;
 use crate::tables::TriggerRecord;
@@ -82,7 +83,13 @@ impl Handle {
             memories.get(name).cloned().unwrap_or_else(|| StoredConditionState::or_empty(None, fallback))
         };
         let (conditions, advance) = rules::explain(&rule, &record.conditions, &facts, recall);
-        let scope = scope_checks(&record, &facts, if is_stored { stored.as_ref() } else { None });
+        let mut scope = scope_checks(&record, &facts, if is_stored { stored.as_ref() } else { None });
+        let owners = EventTypeOwners::read(&self.0.dependencies.ports, tenant_id).await?;
+        // An example stands for a genuine event, unless it names another signer.
+        let has_signer = facts.get("source_agent_id").is_some();
+        if let Some(told) = owners.signer_problem(&facts).filter(|_| has_signer && !rule.chooses_signer()) {
+            scope.push(ScopeCheck { name: "signer", holds: false, told });
+        }
         let would_fire = advance.fires && scope.iter().all(|check| check.holds);
         let memory = match (is_stored, &stored) {
             _ if rule.state_slots().is_empty() => None,

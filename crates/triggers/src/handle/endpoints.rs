@@ -212,11 +212,12 @@ impl Handle {
     ) -> Result<WriteCheck, TriggerError> {
         let before = self.endpoint_record(tenant_id, id).await?;
         let input = EndpointInput::from_record(&before, self.action_rules()).with_changes(changes);
-        self.check_put(
-            Some(&before),
-            &updated_endpoint_record(before.clone(), input, self.action_rules(), self.now())?,
-        )
-        .await
+        let changes_settings = before
+            .actions
+            .iter()
+            .any(|stored| !self.action_rules().changed_settings(tenant_id, &input.config, stored).is_empty());
+        let record = updated_endpoint_record(before.clone(), input, self.action_rules(), self.now())?;
+        Ok(WriteCheck { changes_settings, ..self.check_put(Some(&before), &record).await? })
     }
 
     /// The record of a new endpoint, and its signing secret if one was generated.
@@ -278,7 +279,7 @@ impl Handle {
                         // Jobs that were in flight when it was disabled resume with the parked ones.
                         self.0.jobs.park_jobs(trigger_owner(id)).await?;
                     }
-                    self.park_or_resume_jobs(id, record.enabled).await?;
+                    self.park_or_resume_jobs(id, record.delivers()).await?;
                     return Ok(record);
                 }
             }

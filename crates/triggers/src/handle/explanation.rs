@@ -54,7 +54,7 @@ pub struct EventSummary {
 /// A check applied to an event before any condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScopeCheck {
-    /// `enabled`, `retraction`, `stream`, `chain_id`, `registry` or `created_at`.
+    /// `enabled`, `retraction`, `stream`, `chain_id`, `registry`, `created_at` or `signer`.
     #[serde(deserialize_with = "crate::responses::keyword")]
     #[schema(value_type = String)]
     pub name: &'static std::primitive::str,

@@ -31,7 +31,7 @@ impl Handle {
         }
         let parked = self.0.jobs.park_jobs(trigger_owner(trigger_id)).await?;
         // A concurrent call may have enabled the trigger before these jobs were parked.
-        if self.0.tables.trigger(trigger_id).await?.is_some_and(|record| record.enabled) {
+        if self.0.tables.trigger(trigger_id).await?.is_some_and(|record| record.delivers()) {
             return self.resume(trigger_id).await.map(|()| 0);
         }
         if parked > 0 {

@@ -45,7 +45,7 @@ pub enum ImportedConditionState {
 impl TriggerImporter {
     pub(crate) fn new(triggers: &Handle, deliveries: DeliveryService) -> Self {
         Self {
-            triggers: triggers.on_behalf_of(TriggerEditor::Writer(deliveries)),
+            triggers: triggers.on_behalf_of(TriggerEditor::Importer(deliveries)),
             lease_holder: Uuid::new_v4(),
         }
     }
@@ -88,6 +88,20 @@ impl TriggerImporter {
             .store()
             .acquire_lease(&lease_name(stream), self.lease_holder, PAUSE_DURATION, self.triggers.now())
             .await
+    }
+
+    /// Lets the whole history of a chain match, because the other product may not have processed it.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn match_history(&self, stream: StreamId) -> Result<(), StoreError> {
+        let upsert =
+            sql("INSERT INTO shared_records VALUES ($1, '0') ON CONFLICT (name) DO UPDATE SET value = '0'");
+        upsert
+            .bind(bowline_causation::chain_history_record(stream))
+            .change(&self.triggers.engine())
+            .await
+            .map(drop)
     }
 
     /// The last event of a stream that has been matched.

@@ -124,6 +124,13 @@ async fn commit_ungrouped(
         return Ok(PageCommitOutcome::Late);
     };
     let unwatched = unwatched?;
+    for row in &mut step.processed {
+        if let Some(watch) = unwatched.iter().find(|watch| watch.sequence_number == row.sequence_number) {
+            let trigger_id = watch.trigger_id;
+            row.problem =
+                Some(format!("TOO_MANY_WATCHES: the trigger {trigger_id} does not wait for its follow-up"));
+        }
+    }
     if context.commit(step).await?.is_none() {
         return Ok(PageCommitOutcome::Late);
     }

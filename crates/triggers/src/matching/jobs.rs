@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use bowline_deliveries::tables::NewJob;
-use bowline_store::{EventLogStore, StoreError, StoredEvent};
-use bowline_types::{EventId, LiteralValue, StreamId};
+use bowline_event_log::authorship::is_node_store;
+use bowline_store::{Engine, EventLogStore, StoreError, StoredEvent, shared_records};
+use bowline_types::{EventId, LiteralValue, StreamId, public_tenant};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -23,6 +24,31 @@ const COPIED_BYTES_MAX: usize = 256 << 10;
 
 /// The field added to an event whose `not_followed_by` window expired. Its value is the window's length in seconds.
 const NOT_FOLLOWED_FIELD: &str = "not_followed_secs";
+
+/// Makes the occurrence of a client's event depend on its store, because an event ID is unique only there.
+///
+/// Events that precede the migration of the database are exempt, so that matching one again creates no second job.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct JobScope {
+    unscoped_until_secs: i64,
+}
+
+impl JobScope {
+    pub(super) async fn read(engine: Engine) -> Result<Self, StoreError> {
+        let stored = shared_records::get(&engine, "triggers/unscoped_until").await?;
+        let secs = stored.map(|secs| secs.parse().map_err(StoreError::damaged)).transpose()?;
+        Ok(Self { unscoped_until_secs: secs.unwrap_or(i64::MIN) })
+    }
+
+    fn occurrence(self, stream: StreamId, happened_at: i64, occurrence: Uuid) -> Uuid {
+        let is_clients = stream.tenant_id != public_tenant() && !is_node_store(stream.store_id);
+        if is_clients && happened_at > self.unscoped_until_secs {
+            Uuid::new_v5(&stream.store_id.uuid(), occurrence.as_bytes())
+        } else {
+            occurrence
+        }
+    }
+}
 
 /// Derives a job's ID from its trigger, action and occurrence, so that the ID serves as an idempotency key.
 pub(crate) fn job_id(trigger_id: Uuid, action_id: Uuid, occurrence: Uuid) -> Uuid {
@@ -109,11 +135,17 @@ pub(crate) fn retraction_jobs(
 }
 
 /// Builds a trigger's jobs for an expired watch. They only reference the event, which may be days old.
-pub(crate) fn expired_watch_jobs(stream: StreamId, watch: &FollowUpWatch, rule: &TriggerRule) -> Vec<NewJob> {
+pub(crate) fn expired_watch_jobs(
+    stream: StreamId,
+    watch: &FollowUpWatch,
+    rule: &TriggerRule,
+    scope: JobScope,
+) -> Vec<NewJob> {
     let place = JobEventPosition { stream, sequence_number: watch.sequence_number, event_id: watch.event_id };
     let added = json!([{ NOT_FOLLOWED_FIELD: watch.ends_at - watch.happened_at }]);
     let text: Arc<str> = added.to_string().into();
-    let named = expired_watch_occurrence(watch.condition_id, watch.occurrence);
+    let occurrence = scope.occurrence(stream, watch.happened_at, watch.occurrence);
+    let named = expired_watch_occurrence(watch.condition_id, occurrence);
     rule.actions.iter().map(|action| build_job(place, rule, action, Arc::clone(&text), named)).collect()
 }
 
@@ -163,14 +195,15 @@ fn build_job(
 pub(crate) struct EventJobBuilder<'e> {
     event: &'e StoredEvent,
     facts: &'e EventFacts,
+    scope: JobScope,
     /// Serialized once, for all triggers that add no fields.
     shared_text: Option<Arc<str>>,
     copied_bytes: usize,
 }
 
 impl<'e> EventJobBuilder<'e> {
-    pub(crate) fn new(event: &'e StoredEvent, facts: &'e EventFacts) -> Self {
-        Self { event, facts, shared_text: None, copied_bytes: 0 }
+    pub(crate) fn new(event: &'e StoredEvent, facts: &'e EventFacts, scope: JobScope) -> Self {
+        Self { event, facts, scope, shared_text: None, copied_bytes: 0 }
     }
 
     /// Builds the jobs of one trigger that fired.
@@ -180,7 +213,7 @@ impl<'e> EventJobBuilder<'e> {
         }
         let text = self.event_text(outcome, rule.actions.len());
         let place = JobEventPosition::from_event(self.event);
-        let occurrence = self.facts.occurrence;
+        let occurrence = self.scope.occurrence(place.stream, self.facts.happened_at, self.facts.occurrence);
         let jobs =
             rule.actions.iter().map(|action| build_job(place, rule, action, Arc::clone(&text), occurrence));
         jobs.collect()

@@ -51,7 +51,7 @@ impl MatchingContext {
     pub(super) fn paused_owners(&self, step: &MatchCommit) -> BTreeSet<Uuid> {
         let known = self.rules.read();
         let jobs = step.retractions.iter().map(|retraction| &retraction.job).chain(&step.jobs);
-        jobs.map(|job| job.owner.id).filter(|id| known.disabled_endpoints.contains(id)).collect()
+        jobs.map(|job| job.owner.id).filter(|id| known.paused_owners.contains(id)).collect()
     }
 }
 

@@ -5,6 +5,7 @@
 //! task yields between events, so a step can be cancelled at any event. No field values are kept for an event that
 //! matches nothing.
 
+mod history;
 mod revocations;
 
 use std::collections::HashMap;
@@ -17,9 +18,10 @@ use bowline_types::StreamId;
 use metrics::{counter, histogram};
 use uuid::Uuid;
 
+use self::history::ChainHistory;
 use self::revocations::find_revoked;
 use super::MatchingContext;
-use super::jobs::{EventJobBuilder, retraction_jobs};
+use super::jobs::{EventJobBuilder, JobScope, retraction_jobs};
 use super::lagging::MatchedTenants;
 use super::log::EventMatchOutcome;
 use super::ruleset::StatelessMatchCandidates;
@@ -62,6 +64,8 @@ struct EvaluatedEvent {
     passed: StatelessMatchCandidates,
     /// The feedback that this event revokes, or whose revocation it retracts.
     revoked: Option<Box<RevokedFeedback>>,
+    /// Why the event was withheld from triggers whose conditions it meets.
+    signer_problem: Option<String>,
     micros: u64,
 }
 
@@ -93,6 +97,7 @@ impl PageContext<'_> {
                 facts: None,
                 passed: StatelessMatchCandidates::default(),
                 revoked: None,
+                signer_problem: None,
                 micros: 0,
             });
         }
@@ -118,7 +123,7 @@ impl PageContext<'_> {
             passed.rules.retain(|rule| rule.unpack().applies_to(facts));
         }
         let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        Ok(EvaluatedEvent { facts, passed, revoked: None, micros })
+        Ok(EvaluatedEvent { facts, passed, revoked: None, signer_problem: None, micros })
     }
 
     /// Finds the triggers in the page's audience whose stateless conditions the event passes.
@@ -146,12 +151,19 @@ pub(super) async fn evaluate_events(
     let mut jobs_max = context.config.step_jobs_max;
     let mut revocations_max = REVOCATIONS_MAX;
     let mut tree_bytes_left = TREE_BYTES_MAX;
+    let mut history = ChainHistory::default();
     for event in events {
         if jobs_max == 0 || revocations_max == 0 || tree_bytes_left == 0 {
             break;
         }
         revocations_max -= usize::from(event.envelope.event_type == REVOKED_EVENT_TYPE);
-        let evaluation = timed_attempt(evaluated, context.config.tries_max, || page.evaluate(event));
+        let mut evaluation = timed_attempt(evaluated, context.config.tries_max, || page.evaluate(event));
+        if let Ok(EvaluatedEvent { facts: Some(facts), passed, signer_problem, .. }) = &mut evaluation {
+            *signer_problem = context.withhold_if_forged(facts, passed).await?;
+            if history.contains(context, event, facts).await? {
+                *passed = StatelessMatchCandidates::default();
+            }
+        }
         let facts = evaluation.as_ref().ok().and_then(|evaluation| evaluation.facts.as_ref());
         tree_bytes_left = tree_bytes_left.saturating_sub(facts.map_or(0, |facts| facts.tree_bytes));
         let jobs = |evaluation: &EvaluatedEvent| {
@@ -163,6 +175,7 @@ pub(super) async fn evaluate_events(
         time_slice.yield_if_expired().await;
     }
     find_revoked(page, &mut evaluations, evaluated).await?;
+    let scope = context.job_scope().await?;
     let mut outcome = PageEffects::default();
     let mut evaluations = evaluations.into_iter();
     let mut loaded_count = 0;
@@ -179,7 +192,7 @@ pub(super) async fn evaluate_events(
         loaded_count -= 1;
         let mut done = evaluation.and_then(|evaluation| {
             let effects = timed_attempt(evaluated, context.config.tries_max, || {
-                Ok(event_effects(event, &evaluation, state_cache))
+                Ok(event_effects(event, &evaluation, state_cache, scope))
             })?;
             Ok((evaluation, effects))
         });
@@ -233,6 +246,7 @@ fn event_effects(
     event: &StoredEvent,
     evaluation: &EvaluatedEvent,
     state_cache: &ConditionStateCache,
+    scope: JobScope,
 ) -> EventEffects {
     let began = Instant::now();
     let Some(facts) = &evaluation.facts else {
@@ -266,7 +280,7 @@ fn event_effects(
         };
         effects.retractions = rules.flat_map(retractions_for).collect();
     } else {
-        let mut described = EventJobBuilder::new(event, facts);
+        let mut described = EventJobBuilder::new(event, facts, scope);
         let fields = FieldCache::new(facts);
         effects.watch_changes.follow_ups =
             evaluation.passed.followed.iter().filter_map(|it| record_follow_up(event, &fields, it)).collect();
@@ -405,7 +419,8 @@ impl PageEffects {
             problem: None,
         };
         match done {
-            Ok((_, effects)) => {
+            Ok((evaluation, effects)) => {
+                row.problem = evaluation.signer_problem;
                 for occurrence in effects.retracted {
                     // Drop the jobs and watches that this page itself created for the occurrence.
                     self.jobs.retain(|job| job.occurrence != occurrence);

@@ -46,8 +46,8 @@ pub(crate) struct CompiledTriggers {
     pub(crate) index: RuleIndex,
     /// The triggers and endpoints that have ordered actions, including disabled ones.
     pub(super) ordered_actions: HashMap<Uuid, OrderedActions>,
-    /// The disabled endpoints. They still match, and their jobs are parked.
-    pub(super) disabled_endpoints: HashSet<Uuid>,
+    /// The triggers and endpoints whose new jobs are parked: disabled ones, and those that wait for adoption.
+    pub(super) paused_owners: HashSet<Uuid>,
     /// The `not_followed_by` conditions of enabled triggers, by trigger ID.
     follow_ups_by_trigger: HashMap<Uuid, Arc<NotFollowedByCondition>>,
     /// The same conditions by the ID of their follow-up rule. Includes disabled triggers, so that one that is
@@ -152,9 +152,9 @@ impl CompiledTriggers {
     fn apply_change(&mut self, change: CompiledTriggerChange) {
         let CompiledTriggerChange { trigger_id, rule, following, ordered, is_paused } = change;
         if is_paused {
-            self.disabled_endpoints.insert(trigger_id);
+            self.paused_owners.insert(trigger_id);
         } else {
-            self.disabled_endpoints.remove(&trigger_id);
+            self.paused_owners.remove(&trigger_id);
         }
         if ordered.is_empty() {
             self.ordered_actions.remove(&trigger_id);
@@ -197,7 +197,7 @@ fn compile(change: &TriggerChange) -> CompiledTriggerChange {
     let trigger_id = record.trigger_id;
     let compiled = compile_rules(record).map_err(|problems| report_damage(record, &problems));
     let (rule, following) = compiled.unwrap_or((None, None));
-    let is_paused = record.is_endpoint() && !record.enabled;
+    let is_paused = !record.delivers();
     CompiledTriggerChange { trigger_id, rule, following, ordered: ordered_actions(record), is_paused }
 }
 
@@ -254,6 +254,7 @@ mod tests {
             created_at: Timestamp::from_micros(0),
             updated_at: Timestamp::from_micros(0),
             revision: 1,
+            author: None,
         }
     }
 

@@ -123,6 +123,7 @@ impl MatcherFixture {
 
     fn matcher(&self) -> Matcher {
         let dependencies = TriggerDependencies {
+            ports: Default::default(),
             store: Arc::clone(&self.store),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             actions: Arc::new(StubActionRules),
@@ -175,6 +176,7 @@ impl MatcherFixture {
             created_at: Timestamp::from_micros(0),
             updated_at: Timestamp::from_micros(0),
             revision: 0,
+            author: None,
         };
         self.tables()
             .put_trigger(record, None, TriggerQuota { bytes: 1, triggers_max: 10, bytes_max: u64::MAX })

@@ -162,6 +162,7 @@ impl MatchingLane {
         }
         // The ordering keys come from the ruleset, which no event may have loaded since a restart.
         context.rules.refresh(context.tables.as_ref()).await?;
+        let scope = context.job_scope().await?;
         let mut rules = HashMap::new();
         let mut jobs: Vec<NewJob> = Vec::new();
         let mut watching: WatchChanges = WatchChanges::default();
@@ -174,7 +175,7 @@ impl MatchingLane {
                 Entry::Vacant(unknown) => unknown.insert(rule_for_watch(&context, &watch).await?),
             };
             if let Some(rule) = rule {
-                jobs.extend(expired_watch_jobs(self.stream, &watch, rule));
+                jobs.extend(expired_watch_jobs(self.stream, &watch, rule, scope));
             }
             watching.expired.push((watch.trigger_id, watch.occurrence));
         }
@@ -183,8 +184,8 @@ impl MatchingLane {
     }
 }
 
-/// Compiles the current rule of a watch's trigger. Returns `None` if the trigger is disabled, deleted or damaged, or if
-/// the watch's condition was removed.
+/// Compiles the current rule of a watch's trigger. Returns `None` if the trigger is deleted or damaged, or if the watch's
+/// condition was removed. The jobs of a disabled trigger are parked.
 async fn rule_for_watch(
     context: &MatchingContext,
     watch: &FollowUpWatch,
@@ -192,7 +193,7 @@ async fn rule_for_watch(
     let Some(record) = context.tables.trigger(watch.trigger_id).await? else { return Ok(None) };
     let has_condition =
         record.conditions.iter().any(|condition| condition.condition_id == watch.condition_id);
-    if !(record.enabled && has_condition) {
+    if !has_condition {
         return Ok(None);
     }
     Ok(TriggerRule::compile(&record)

@@ -1,4 +1,4 @@
-//! Lets an administrator adopt a trigger or an endpoint, so that it may reach protected destinations.
+//! Lets an administrator adopt a trigger or an endpoint, so that it may reach protected destinations and outlives its author's keys.
 //!
 //! Adoption changes nothing but the author and the revision. It does not retry the deliveries that have already failed.
 
@@ -23,7 +23,7 @@ pub(super) struct AdoptedTrigger {
     revision: u64,
 }
 
-/// Adopt a trigger or an endpoint as it is, so that it may reach protected destinations.
+/// Adopt a trigger or an endpoint as it is, so that it may reach protected destinations, and delivers although its author's keys are revoked.
 #[utoipa::path(post, path = "/api/v1/triggers/{id}/adopt", operation_id = "adopt_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger or endpoint"),
         ("If-Match" = Option<String>, Header, description = "The expected current revision")),
@@ -39,7 +39,7 @@ pub(super) async fn adopt(
     _: EmptyJsonBody,
 ) -> Result<Json<ItemResponse<AdoptedTrigger>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Admin, id).await?;
-    let record = state.triggers.adopt(organization, id, expected_revision(&headers)?).await?;
+    let record = state.triggers_as(&member).adopt(organization, id, expected_revision(&headers)?).await?;
     let name = if record.is_endpoint() { "endpoint.adopted" } else { "trigger.adopted" };
     state.record_audit_entry(&member, organization, name, id).await;
     Ok(data(AdoptedTrigger { id, revision: record.revision }))

@@ -56,9 +56,12 @@ pub struct TriggerRoutes {
 impl TriggerRoutes {
     /// The handle through which a member writes triggers and endpoints.
     fn triggers_as(&self, member: &OrganizationPrincipal) -> Handle {
+        let key = member.principal.api_key_prefix();
         self.triggers.on_behalf_of(match author_of(member) {
-            ActionAuthor::Administrator => TriggerEditor::Administrator,
-            ActionAuthor::Unknown | ActionAuthor::Writer => TriggerEditor::Writer(self.deliveries.clone()),
+            ActionAuthor::Administrator => TriggerEditor::Administrator { key },
+            ActionAuthor::Unknown | ActionAuthor::Writer => {
+                TriggerEditor::Writer { deliveries: self.deliveries.clone(), key }
+            }
         })
     }
 

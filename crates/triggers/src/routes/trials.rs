@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::written::TriggerRequestBody;
 use super::{TriggerRoutes, author_of};
-use crate::rules::all_warnings;
+use crate::rules;
 use crate::{
     Backtest, BacktestQuery, ConditionState, DryRunEvent, DryRunTrigger, Explanation, TestSendAction,
     TriggerError, TriggerInput, trigger_owner,
@@ -148,7 +148,7 @@ pub(super) async fn dry_run(
     let event = wanted.into_event(&member)?;
     let _permit = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
     let trigger = state.triggers.get(organization, id).await?;
-    let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
+    let warnings = rules::warnings(trigger.registry.as_deref(), &trigger.conditions);
     let explanation = state.triggers.dry_run(organization, DryRunTrigger::Stored(id), event).await?;
     Ok(data(DryRunResult { explanation, warnings }))
 }
@@ -171,7 +171,7 @@ pub(super) async fn dry_run_given(
     let event = wanted.into_event(&member)?;
     let _permit = access.acquire_work_permit(LongWorkKind::Computes, organization).await?;
     let trigger = Box::new(trigger.expanded());
-    let warnings = all_warnings(trigger.registry.as_deref(), &trigger.conditions, &trigger.actions);
+    let warnings = rules::warnings(trigger.registry.as_deref(), &trigger.conditions);
     let explanation = state.triggers.dry_run(organization, DryRunTrigger::Given(trigger), event).await?;
     Ok(data(DryRunResult { explanation, warnings }))
 }

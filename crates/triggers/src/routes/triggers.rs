@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::trigger_pages::TriggerPageStreamer;
 use super::written::TriggerRequestBody;
 use super::{TriggerRoutes, authorize_actions};
-use crate::rules::all_warnings;
+use crate::rules;
 use crate::{TriggerChanges, TriggerInput, TriggerListQuery, TriggerView};
 
 /// The approximate maximum size of one trigger's conditions and actions.
@@ -183,7 +183,7 @@ pub(super) fn to_response(organization_id: TenantId, view: TriggerView) -> Trigg
 }
 
 fn to_response_with_warnings(organization_id: TenantId, view: TriggerView) -> TriggerResponse {
-    let warnings = all_warnings(view.registry.as_deref(), &view.conditions, &view.actions);
+    let warnings = rules::warnings(view.registry.as_deref(), &view.conditions);
     TriggerResponse { warnings, ..to_response(organization_id, view) }
 }
 

@@ -42,15 +42,26 @@ pub(crate) struct NotFollowedByCondition {
     pub(crate) created_at: Timestamp,
     /// How long after the first event the follow-up may arrive, in seconds.
     pub(crate) window_secs: i64,
-    /// The field that must have the same value in both events. `None` means the agent.
-    correlation_field: Option<Box<str>>,
+    /// Whether the conditions on the follow-up test its signer.
+    pub(crate) chooses_signer: bool,
+    correlation: Correlation,
+}
+
+/// What a follow-up must have in common with the first event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Correlation {
+    Field(Box<str>),
+    /// Only the stream.
+    Nothing,
+    /// The agent. This is the meaning of a stored condition without `same`.
+    Agent,
 }
 
 /// The parsed settings of the condition.
 struct NotFollowedBySettings {
     condition_id: Uuid,
     window_secs: i64,
-    correlation_field: Option<Box<str>>,
+    correlation: Correlation,
     nodes: Box<[ConditionNode]>,
 }
 
@@ -64,7 +75,7 @@ impl NotFollowedByCondition {
         let Some(written) = parse_settings(record.registry.as_deref(), &record.conditions)? else {
             return Ok(None);
         };
-        let NotFollowedBySettings { condition_id, window_secs, correlation_field: same, nodes } = written;
+        let NotFollowedBySettings { condition_id, window_secs, correlation, nodes } = written;
         let TriggerRecord { trigger_id, tenant_id, created_at, .. } = *record;
         let rule = TriggerRule {
             trigger_id: Self::rule_id(trigger_id),
@@ -76,8 +87,17 @@ impl NotFollowedByCondition {
             is_stateful: false,
             actions: Box::default(),
         };
+        let chooses_signer = rule.chooses_signer();
         Ok(Some((
-            Self { trigger_id, condition_id, tenant_id, created_at, window_secs, correlation_field: same },
+            Self {
+                trigger_id,
+                condition_id,
+                tenant_id,
+                created_at,
+                window_secs,
+                chooses_signer,
+                correlation,
+            },
             rule,
         )))
     }
@@ -89,7 +109,11 @@ impl NotFollowedByCondition {
 
     /// Returns the key that correlates the two events, or `None` if this event lacks the field.
     pub(crate) fn subject(&self, event: &FieldCache<'_>) -> Option<String> {
-        let Some(same) = &self.correlation_field else { return Some(event.facts.subject.clone()) };
+        let same = match &self.correlation {
+            Correlation::Field(same) => same,
+            Correlation::Nothing => return Some(String::new()),
+            Correlation::Agent => return Some(event.facts.subject.clone()),
+        };
         event.subject(same, |value| {
             let text = match value {
                 Value::String(text) => text.clone(),
@@ -101,7 +125,7 @@ impl NotFollowedByCondition {
     }
 }
 
-/// Whether the conditions include a `not_followed_by`.
+/// Whether new conditions include a `not_followed_by`.
 ///
 /// # Errors
 /// That condition is invalid.
@@ -109,7 +133,14 @@ pub(crate) fn has_not_followed_by(
     registry: Option<&str>,
     conditions: &[ConditionRecord],
 ) -> Result<bool, Vec<FieldProblem>> {
-    parse_settings(registry, conditions).map(|written| written.is_some())
+    let Some(written) = parse_settings(registry, conditions)? else { return Ok(false) };
+    if written.correlation == Correlation::Agent {
+        let index = conditions.iter().take_while(|record| record.condition_type != NOT_FOLLOWED_BY).count();
+        let problem = "is required: name the field that both events share, such as `entity_id` or `agent_id`, or write \
+                       `false` if any follow-up in the stream ends every wait";
+        return Err(vec![FieldProblem::new(format!("conditions[{index}].config.same"), problem)]);
+    }
+    Ok(true)
 }
 
 /// Derives the occurrence ID for the jobs of an event that had no follow-up. It differs from the event's own,
@@ -133,8 +164,8 @@ pub(super) fn follow_up_conditions(
     registry: Option<&str>,
     conditions: &[ConditionRecord],
 ) -> Option<(ConditionNode, Option<Box<str>>)> {
-    let NotFollowedBySettings { nodes, correlation_field: same, .. } =
-        parse_settings(registry, conditions).ok()??;
+    let NotFollowedBySettings { nodes, correlation, .. } = parse_settings(registry, conditions).ok()??;
+    let same = if let Correlation::Field(field) = correlation { Some(field) } else { None };
     Some((ConditionNode::All(nodes), same))
 }
 
@@ -171,17 +202,18 @@ fn parse_settings(
     if window_secs.is_none() {
         reject("config.time_window", INVALID_DURATION_MESSAGE);
     }
-    let same = match config.get("same") {
-        None | Some(Value::Null) => None,
+    let correlation = match config.get("same") {
+        None | Some(Value::Null) => Correlation::Agent,
+        Some(Value::Bool(false)) => Correlation::Nothing,
         Some(Value::String(field)) => {
             if let Err(problem) = fields::field_kind(field, registry) {
                 reject("config.same", &problem);
             }
-            Some(field.as_str().into())
+            Correlation::Field(field.as_str().into())
         }
         Some(_) => {
-            reject("config.same", "must be a field name");
-            None
+            reject("config.same", "must be a field name, or false");
+            Correlation::Nothing
         }
     };
     let (nodes, found) = compile_follow_up(registry, config.get("conditions"));
@@ -190,7 +222,7 @@ fn parse_settings(
         (Some(window_secs), Some(nodes)) if problems.is_empty() => Ok(Some(NotFollowedBySettings {
             condition_id: record.condition_id,
             window_secs,
-            correlation_field: same,
+            correlation,
             nodes,
         })),
         _ => Err(problems),

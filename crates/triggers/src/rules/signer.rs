@@ -1,16 +1,17 @@
-//! The `signed_by` condition, and the search for triggers that need it.
+//! The `signed_by` condition, and the event types that belong to one signer.
 //!
-//! It compiles to a test of a field that is computed from the envelope. No other condition can name that field, and no payload
+//! The condition compiles to a test of a field that is computed from the envelope. No other condition can name that field, and no payload
 //! can set it, so a payload's own `signed_by` member remains ordinary data.
 
-use super::compare::ExpectedValueRef;
-use super::field_value::CachedField;
-use super::following::follow_up_conditions;
+use std::collections::HashMap;
+
+use bowline_causation::{InboundSigners, PortRegistry};
+use bowline_store::StoreError;
+use bowline_types::{AgentId, TenantId};
+
 use super::node::{ComparisonOperator, ConditionNode, ExpectedValue, FieldComparison};
-use super::warnings::values;
-use super::{LINE, compile_conditions};
+use super::{EventFacts, LINE};
 use crate::ConditionInput;
-use crate::tables::ConditionRecord;
 
 /// The condition's type.
 pub(crate) const SIGNED_BY: &str = "signed_by";
@@ -21,14 +22,14 @@ pub(super) const SIGNER_FIELD: &str = "\0signed_by_node";
 /// The value of [`SIGNER_FIELD`].
 pub(super) static TRUE: serde_json::Value = serde_json::Value::Bool(true);
 
-/// The event types that the node writes and that clients can also use, as prefixes with their suffixes.
-pub(crate) const NODE_TYPES: [(&str, &str); 12] = [
+/// The event types that the node writes, as prefixes with their suffixes.
+const NODE_TYPES: [(&str, &str); 12] = [
     ("action", "requested succeeded failed rejected cancelled unknown resolved"),
     ("story", "cancelled"),
     (
         "approval",
         "approved rejected cancelled expired undetermined started transition assigned reassigned breached escalated \
-         changed commented document rerouted resubmitted sent settled terminated withdrawn",
+         changed commented document rerouted resubmitted sent settled terminated vote_voided withdrawn",
     ),
     ("workflow", "published retired"),
     ("person", "added back changed delegated invited joined set_sender signed_in"),
@@ -66,36 +67,46 @@ pub(super) fn compile(
     }))
 }
 
-/// Returns one of the node's own event types that the conditions select without checking the signer.
-pub(crate) fn unguarded_type(registry: Option<&str>, conditions: &[ConditionRecord]) -> Option<String> {
-    root_conditions(registry, conditions).iter().find_map(find_unguarded_type)
+/// The owners of an organization's event types.
+#[derive(Debug, Default)]
+pub(crate) struct EventTypeOwners {
+    inbound_sources: HashMap<String, AgentId>,
 }
 
-/// Compiles the conditions on the triggering event and those on the `not_followed_by` follow-up event.
-fn root_conditions(registry: Option<&str>, conditions: &[ConditionRecord]) -> Vec<ConditionNode> {
-    if registry != Some(LINE) {
-        return Vec::new();
+impl EventTypeOwners {
+    pub(crate) async fn read(ports: &PortRegistry, tenant_id: TenantId) -> Result<Self, StoreError> {
+        // A binary without the port has no inbound sources.
+        let Some(sources) = ports.optional::<dyn InboundSigners>() else { return Ok(Self::default()) };
+        Ok(Self { inbound_sources: sources.signers(tenant_id).await? })
     }
-    let second = follow_up_conditions(registry, conditions).map(|(node, _)| node);
-    compile_conditions(registry, conditions).into_iter().chain(second).collect()
-}
 
-fn find_unguarded_type(node: &ConditionNode) -> Option<String> {
-    match node {
-        ConditionNode::All(nodes) | ConditionNode::Any(nodes) if !requires_signer(node) => {
-            nodes.iter().find_map(find_unguarded_type)
+    /// Says why the event matches only triggers that choose their signer, if its type belongs to another one.
+    pub(crate) fn signer_problem(&self, facts: &EventFacts) -> Option<String> {
+        if facts.tenant_id.is_none() || facts.is_node_event {
+            return None;
         }
-        ConditionNode::Test(test) if test.field == "event_type" => selected_type(test),
-        ConditionNode::All(_)
-        | ConditionNode::Any(_)
-        | ConditionNode::Not(_)
-        | ConditionNode::Test(_)
-        | ConditionNode::Average(_)
-        | ConditionNode::Rate(_) => None,
+        let (prefix, suffix) = facts.event_type.split_once('.')?;
+        let is_nodes =
+            |(own, suffixes): &(&str, &str)| *own == prefix && suffixes.split(' ').any(|own| own == suffix);
+        let owner = if NODE_TYPES.iter().any(is_nodes) {
+            "the node".to_owned()
+        } else {
+            let source = self.inbound_sources.get(prefix)?;
+            if facts.get("source_agent_id").and_then(serde_json::Value::as_str) == Some(&source.to_string()) {
+                return None;
+            }
+            format!("the inbound source `{prefix}`")
+        };
+        Some(format!(
+            "WRONG_SIGNER: the type `{}` belongs to {owner}, which did not write this event; it matches only triggers \
+             that compare `source_agent_id`",
+            facts.event_type
+        ))
     }
 }
 
-fn requires_signer(node: &ConditionNode) -> bool {
+/// Whether the conditions say who must, or must not, have signed an event.
+pub(super) fn requires_signer(node: &ConditionNode) -> bool {
     match node {
         ConditionNode::All(nodes) => nodes.iter().any(requires_signer),
         ConditionNode::Any(nodes) => nodes.iter().all(requires_signer),
@@ -110,56 +121,31 @@ fn requires_signer(node: &ConditionNode) -> bool {
     }
 }
 
-/// Returns a node event type that the test selects. A pattern counts only if it spells out the prefix,
-/// because a bare `*` does not target the node's events.
-fn selected_type(FieldComparison { operator, expected, .. }: &FieldComparison) -> Option<String> {
-    let is_named = |prefix: &str| {
-        *operator != ComparisonOperator::Ne
-            && values(expected)
-                .iter()
-                .any(|value| matches!(value, ExpectedValue::Text(text) if text.starts_with(prefix)))
-    };
-    NODE_TYPES
-        .iter()
-        .filter(|(prefix, _)| is_named(prefix))
-        .flat_map(|(prefix, endings)| endings.split(' ').map(move |ending| format!("{prefix}.{ending}")))
-        .find(|event_type| {
-            ExpectedValueRef::from(expected).accepts(*operator, &CachedField::from_text(event_type))
-        })
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use bowline_types::Timestamp;
+    use serde_json::json;
 
-    use super::super::warnings;
     use super::*;
 
     #[test]
-    fn node_event_type_without_signed_by_gets_a_warning() {
-        let of = |pattern: &str| json!({"condition_type": "event_type_matches", "value": [pattern]});
-        let group =
-            |kind: &str, inner: Value| json!({"condition_type": kind, "config": {"conditions": inner}});
-        let field = |name: &str| json!({"condition_type": "field_match", "field": name, "value": "node"});
-        let called = of("contract.called");
-        let node = json!({"condition_type": "signed_by", "value": "node"});
-        let awaited = json!({"condition_type": "not_followed_by", "config": {"time_window": "5m", "conditions": [called]}});
-        for (conditions, count) in [
-            (json!([called]), 1),
-            (json!([of("approval.*")]), 1),
-            (json!([called, field("signed_by")]), 1),
-            (json!([called, field("agent_id")]), 1),
-            (json!([called, group("or", json!([node, field("a")]))]), 1),
-            (json!([called, node, awaited]), 1),
-            (json!([called, node]), 0),
-            (json!([called, field("source_agent_id")]), 0),
-            (json!([called, group("not", json!([node]))]), 0),
-            (json!([group("or", json!([of("order.paid"), group("and", json!([called, node]))]))]), 0),
-            (json!([of("*")]), 0),
-            (json!([of("delivery.scheduled")]), 0),
+    fn reserved_type_needs_its_own_signer() {
+        let source = AgentId::random();
+        let owners = EventTypeOwners { inbound_sources: HashMap::from([("shop".to_owned(), source)]) };
+        for (event_type, signer, is_accepted) in [
+            ("approval.approved", json!({}), false),
+            ("approval.approved", json!({"signed_by": "node"}), true),
+            ("approval.noted", json!({}), true),
+            ("shop.invoice.paid", json!({"source_agent_id": AgentId::random()}), false),
+            ("shop.invoice.paid", json!({"source_agent_id": source}), true),
+            ("shopping.done", json!({}), true),
         ] {
-            let inputs: Vec<ConditionInput> = serde_json::from_value(conditions.clone()).unwrap();
-            assert_eq!(warnings(Some(LINE), &inputs).len(), count, "{conditions}");
+            let mut event = signer;
+            event["registry"] = LINE.into();
+            event["event_type"] = event_type.into();
+            let facts = EventFacts::from_sample(event.clone(), TenantId::random(), Timestamp::from_micros(0))
+                .unwrap();
+            assert_eq!(owners.signer_problem(&facts).is_none(), is_accepted, "{event}");
         }
     }
 

@@ -43,6 +43,7 @@ fn record(registry: Option<&str>, chain_id: Option<u64>, conditions: Value) -> T
         created_at: Timestamp::from_micros(0),
         updated_at: Timestamp::from_micros(0),
         revision: 1,
+        author: None,
     }
 }
 

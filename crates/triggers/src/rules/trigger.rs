@@ -16,6 +16,7 @@ use super::field_cache::FieldCache;
 use super::memory::{ConditionStateKind, StoredConditionState};
 use super::node::{ConditionNode, ConditionStateName};
 use super::parse::compile_stored_conditions;
+use super::signer::requires_signer;
 use super::size::trigger_bytes;
 use super::{CASPER, CHAIN, LINE, is_evm_registry};
 use crate::FieldProblem;
@@ -132,6 +133,11 @@ impl TriggerRule {
             self.conditions.iter().all(|node| node.passes_stateless(&fields))
         };
         self.applies_to(facts) && holds(facts) && facts.without_messages().is_none_or(|first| !holds(&first))
+    }
+
+    /// Whether the conditions test the signer, and so accept events whose type belongs to another one.
+    pub(crate) fn chooses_signer(&self) -> bool {
+        self.conditions.iter().any(requires_signer)
     }
 
     /// The name and kind of each stateful condition's state.

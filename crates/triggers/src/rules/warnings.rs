@@ -1,5 +1,4 @@
-//! Warnings about valid conditions that can never match, or that could mistake a client's event for the
-//! node's.
+//! Warnings about valid conditions that can never match.
 //!
 //! They never reject a trigger, because earlier releases accepted these conditions. The analysis is
 //! incomplete: it checks each path, and pairs of comparisons that must hold together.
@@ -18,8 +17,6 @@ use super::node::{ComparisonOperator, ConditionNode, ExpectedValue, FieldCompari
 use super::parse::NODES_MAX;
 use super::{LINE, compile_conditions, signer};
 use crate::ConditionInput;
-use crate::checks::finality;
-use crate::input::ActionInput;
 
 /// The fields of a `line` event that come from its envelope.
 const ENVELOPE_FIELDS: [&str; 6] =
@@ -27,15 +24,6 @@ const ENVELOPE_FIELDS: [&str; 6] =
 
 /// The longest `in` list whose values are tried against the other conditions.
 const CANDIDATES_MAX: usize = 16;
-
-/// Returns the [`warnings`] about the conditions, followed by any warning about the actions.
-pub(crate) fn all_warnings(
-    registry: Option<&str>,
-    conditions: &[ConditionInput],
-    actions: &[ActionInput],
-) -> Vec<String> {
-    warnings(registry, conditions).into_iter().chain(finality::warning(registry, actions)).collect()
-}
 
 /// Returns one sentence for each warning about the conditions. The list is empty if they are invalid.
 pub(crate) fn warnings(registry: Option<&str>, conditions: &[ConditionInput]) -> Vec<String> {
@@ -52,9 +40,6 @@ pub(crate) fn warnings(registry: Option<&str>, conditions: &[ConditionInput]) ->
             analysis.check_path(&field);
         }
     }
-    analysis.warnings.extend(signer::unguarded_type(registry, &records).map(|event_type| {
-        format!("any client can append an event of the type `{event_type}`; add `signed_by: node` to match only the node's")
-    }));
     analysis.warnings.into_iter().collect()
 }
 

@@ -7,7 +7,7 @@ use bowline_deliveries::tables::ActionRecord;
 use bowline_deliveries::{ActionAuthor, JobOwnerAuthorRevision};
 use bowline_store::sql::{SqlRow, Statement, decode, sql};
 use bowline_store::{Diagnostics, Engine, StoreError};
-use bowline_types::TenantId;
+use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
 use crate::endpoint_ref::{ENDPOINT, endpoint_of};
@@ -29,6 +29,27 @@ pub enum TriggerWriteAttribution {
     Writer,
     /// The author of the previous revision.
     Unchanged,
+}
+
+/// The API key that wrote a trigger's actions, or adopted them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TriggerAuthorKey {
+    /// The beginning of the key's hash, in hex.
+    pub prefix: String,
+    /// When it wrote them.
+    pub written_at: Timestamp,
+    /// Whether the last key of its owner has been revoked since.
+    pub is_revoked: bool,
+}
+
+impl TriggerAuthorKey {
+    pub(crate) fn from_columns(
+        prefix: Option<String>,
+        micros: Option<i64>,
+        is_revoked: bool,
+    ) -> Option<Self> {
+        Some(Self { prefix: prefix?, written_at: Timestamp::from_micros(micros?), is_revoked })
+    }
 }
 
 /// An action together with the author of its trigger or endpoint.
@@ -76,6 +97,26 @@ pub(crate) async fn authorship(
         }
     }
     Ok(JobOwnerAuthorRevision { author, revision: row.get("revision")? })
+}
+
+/// The keys that wrote the triggers which still deliver, each with its organization.
+pub(crate) async fn active_keys(engine: &Engine) -> Result<Vec<(TenantId, String)>, StoreError> {
+    const SQL: &str = "SELECT DISTINCT tenant_id, author_key FROM triggers
+        WHERE deleted_at IS NULL AND author_key IS NOT NULL AND NOT is_author_revoked";
+    decode(&sql(SQL).read(engine).await?, |row| Ok((row.get("tenant_id")?, row.get("author_key")?)))
+}
+
+/// The triggers that a key wrote before a time, and that still deliver.
+pub(crate) async fn written_before(
+    engine: &Engine,
+    tenant_id: TenantId,
+    prefix: &str,
+    cutoff: Timestamp,
+) -> Result<Vec<Uuid>, StoreError> {
+    const SQL: &str = "SELECT trigger_id FROM triggers
+        WHERE tenant_id = $1 AND deleted_at IS NULL AND author_key = $2 AND authored_at < $3 AND NOT is_author_revoked";
+    let select = sql(SQL).bind(tenant_id).bind(prefix).bind(cutoff.micros());
+    decode(&select.read(engine).await?, |row| row.get("trigger_id"))
 }
 
 /// The actions of all of an organization's triggers and endpoints, ordered by their ID. The quotas of triggers bound the result.

@@ -7,13 +7,13 @@ mod apart;
 pub(crate) mod audit;
 pub(crate) mod authors;
 mod facts;
+pub(crate) mod findings;
 mod matches;
 pub(crate) mod outages;
 mod postgres;
 mod records;
 mod removal;
 pub(crate) mod sealed;
-pub(crate) mod signers;
 mod sizes;
 mod sqlite;
 mod store;
@@ -27,7 +27,7 @@ use bowline_store::{ChangeEpochs, ChangeKind, Engine, Lease, StoreError, Subsyst
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
-pub use self::authors::TriggerWriteAttribution;
+pub use self::authors::{TriggerAuthorKey, TriggerWriteAttribution};
 pub use self::facts::MatchingFacts;
 pub(crate) use self::facts::{match_totals, matched_events, unmatched_events};
 pub(crate) use self::matches::{
@@ -60,6 +60,8 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         54 "0054_watches_and_outages",
         75 "0075_watches_by_time",
         94 "0094_trigger_authors_min_75",
+        98 "0098_trigger_author_keys_min_96",
+        99 "0099_store_scoped_jobs_min_96",
     ],
 };
 

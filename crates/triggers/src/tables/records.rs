@@ -7,7 +7,7 @@ use bowline_store::Lease;
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
-use super::WatchChanges;
+use super::{TriggerAuthorKey, WatchChanges};
 
 /// The cancellation reason for the jobs of a deleted trigger.
 pub(crate) const TRIGGER_DELETED: &str = "its trigger was deleted";
@@ -51,9 +51,21 @@ pub struct TriggerRecord {
     /// The revision, assigned by the store. It increases with every change to any trigger in the store, so a
     /// reader can ask for all changes after a given revision.
     pub revision: u64,
+    /// `None` if the node, or a credential other than an API key, wrote its actions.
+    pub author: Option<TriggerAuthorKey>,
 }
 
 impl TriggerRecord {
+    /// Whether its deliveries wait for an administrator to adopt it.
+    pub fn is_author_revoked(&self) -> bool {
+        self.author.as_ref().is_some_and(|author| author.is_revoked)
+    }
+
+    /// Whether its jobs are sent. Otherwise they are parked.
+    pub fn delivers(&self) -> bool {
+        self.enabled && !self.is_author_revoked()
+    }
+
     /// Whether this is an endpoint, which is a trigger whose only action has the trigger's own ID. A job for
     /// an endpoint therefore has the same ID whichever triggers lead to it.
     pub fn is_endpoint(&self) -> bool {
@@ -71,7 +83,7 @@ impl TriggerRecord {
 }
 
 /// A condition as the user supplied it. The store does not interpret it.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ConditionRecord {
     /// The condition's ID.
     pub condition_id: Uuid,

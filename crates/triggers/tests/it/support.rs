@@ -157,6 +157,7 @@ impl TestProcess {
         clock: Arc<dyn Clock>,
     ) -> (Self, TriggerService) {
         let dependencies = TriggerDependencies {
+            ports: Default::default(),
             store: Arc::clone(&store),
             clock,
             actions: Arc::new(StubActionRules),

@@ -94,6 +94,7 @@ pub(crate) fn trigger(tenant_id: TenantId) -> TriggerRecord {
         created_at: at(0),
         updated_at: at(0),
         revision: 0,
+        author: None,
     }
 }
 

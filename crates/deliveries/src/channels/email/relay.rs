@@ -64,11 +64,12 @@ impl SmtpRelay {
                 ("smtps", _) => (SmtpEncryption::Implicit, 465, true),
                 ("smtp", Some("required")) => (SmtpEncryption::Required, 587, true),
                 ("smtp", Some("opportunistic")) => (SmtpEncryption::IfOffered, 587, true),
-                // This URL also accepts plaintext, so verification would only lock out relays with self-signed certificates.
-                ("smtp", None) => (SmtpEncryption::IfOffered, 25, false),
+                // Without a password this URL accepts plaintext, so verification would only lock out self-signed relays.
+                ("smtp", None) => (SmtpEncryption::IfOffered, 25, url.password().is_some()),
+                ("smtp", Some("unverified")) => (SmtpEncryption::IfOffered, 25, false),
                 ("smtp", Some("none")) => (SmtpEncryption::Never, 25, false),
                 _ => return Err(
-                    "smtp_url is invalid: use smtps://, or smtp:// with tls=required, opportunistic or none"
+                    "smtp_url is invalid: use smtps://, or smtp:// with tls=required, opportunistic, unverified or none"
                         .to_owned(),
                 ),
             };

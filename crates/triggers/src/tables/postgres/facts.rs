@@ -5,11 +5,9 @@ use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
 use sqlx::{AssertSqlSafe, postgres::PgRow};
 use sqlx::{PgConnection, Row};
-use uuid::Uuid;
 
-use super::{COLUMNS, PARTS, read_record};
+use crate::tables::FOLLOWER;
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
-use crate::tables::{FOLLOWER, TriggerRecord};
 
 /// Counts the events that follower `$1` has yet to process, including those of chains for which it has no
 /// cursor yet.
@@ -48,15 +46,4 @@ pub(crate) async fn matching_facts(connection: &mut PgConnection) -> sqlx::Resul
 
 fn timestamp_column(row: &PgRow, column: &str) -> sqlx::Result<Option<Timestamp>> {
     Ok(row.try_get::<Option<DateTime<Utc>>, _>(column)?.map(Timestamp::from_chrono))
-}
-
-/// Lists the triggers whose ID is greater than `after`. `rest` is SQL with further conditions on the
-/// `triggers` table (alias `t`), the ordering and the limit.
-pub(crate) async fn triggers_after(
-    connection: &mut PgConnection,
-    after: Uuid,
-    rest: &str,
-) -> sqlx::Result<Vec<TriggerRecord>> {
-    let sql = format!("SELECT {COLUMNS} FROM triggers t {PARTS} WHERE t.trigger_id > $1 AND {rest}");
-    sqlx::query(AssertSqlSafe(sql)).bind(after).fetch_all(connection).await?.iter().map(read_record).collect()
 }

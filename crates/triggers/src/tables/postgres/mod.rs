@@ -23,13 +23,13 @@ pub(super) use self::listing::list;
 use crate::tables::authors::{KEEP_AUTHOR, SET_AUTHOR};
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::{
-    ConditionRecord, ConditionStateKey, PutTriggerOutcome, TRIGGERS, TriggerChange, TriggerQuota,
-    TriggerRecord, TriggerWriteAttribution,
+    ConditionRecord, ConditionStateKey, PutTriggerOutcome, TRIGGERS, TriggerAuthorKey, TriggerChange,
+    TriggerQuota, TriggerRecord, TriggerWriteAttribution,
 };
 
 const COLUMNS: &str = "t.trigger_id, t.tenant_id, t.name, t.description, t.chain_id, t.registry, t.enabled, \
      t.is_stateful, t.failure_threshold, t.recovery_secs, t.half_open_calls_max, t.created_at, t.updated_at, \
-     t.revision, t.deleted_at IS NOT NULL AS deleted, c.*, a.*";
+     t.revision, t.author_key, t.authored_at, t.is_author_revoked, t.deleted_at IS NOT NULL AS deleted, c.*, a.*";
 
 /// The parts of a trigger, as arrays of equal length.
 const PARTS: &str = "CROSS JOIN LATERAL (
@@ -115,14 +115,16 @@ async fn write(
 ) -> sqlx::Result<()> {
     sqlx::query(
         "INSERT INTO triggers (trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful,
-             failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, bytes, is_endpoint)
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)
+             failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, bytes, is_endpoint,
+             author_key, authored_at, is_author_revoked)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19)
          ON CONFLICT (trigger_id) DO UPDATE SET name = excluded.name, description = excluded.description,
              chain_id = excluded.chain_id, registry = excluded.registry, enabled = excluded.enabled,
              is_stateful = excluded.is_stateful, failure_threshold = excluded.failure_threshold,
              recovery_secs = excluded.recovery_secs, half_open_calls_max = excluded.half_open_calls_max,
              created_at = excluded.created_at, updated_at = excluded.updated_at, revision = excluded.revision,
-             bytes = excluded.bytes, is_endpoint = excluded.is_endpoint",
+             bytes = excluded.bytes, is_endpoint = excluded.is_endpoint, author_key = excluded.author_key,
+             authored_at = excluded.authored_at, is_author_revoked = excluded.is_author_revoked",
     )
     .bind(trigger.trigger_id)
     .bind(trigger.tenant_id.uuid())
@@ -140,6 +142,9 @@ async fn write(
     .bind(signed(revision))
     .bind(signed(bytes))
     .bind(trigger.is_endpoint())
+    .bind(trigger.author.as_ref().map(|author| author.prefix.as_str()))
+    .bind(trigger.author.as_ref().map(|author| author.written_at.micros()))
+    .bind(trigger.is_author_revoked())
     .execute(&mut *connection)
     .await?;
     for table in ["trigger_conditions", "trigger_actions"] {
@@ -226,6 +231,11 @@ fn read_record(row: &PgRow) -> sqlx::Result<TriggerRecord> {
         created_at: timestamp(row, "created_at")?,
         updated_at: timestamp(row, "updated_at")?,
         revision: unsigned(row, "revision")?,
+        author: TriggerAuthorKey::from_columns(
+            row.try_get("author_key")?,
+            row.try_get("authored_at")?,
+            row.try_get("is_author_revoked")?,
+        ),
     })
 }
 

@@ -4,11 +4,9 @@
 use bowline_store::tables::sqlite::{database_time, unsigned};
 use bowline_types::Timestamp;
 use rusqlite::{Connection, Row, params};
-use uuid::Uuid;
 
-use super::{COLUMNS, StatementError, load_parts, read_trigger_row};
+use crate::tables::FOLLOWER;
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
-use crate::tables::{FOLLOWER, TriggerRecord};
 
 /// Microseconds per minute.
 const MICROS_PER_MINUTE: i64 = 60 * 1_000_000;
@@ -47,22 +45,4 @@ pub(crate) fn matching_facts(connection: &Connection) -> rusqlite::Result<Matchi
 
 fn timestamp_column(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<Timestamp>> {
     Ok(row.get::<_, Option<i64>>(column)?.map(Timestamp::from_micros))
-}
-
-/// Lists triggers starting after the given ID. `rest` is SQL with further conditions on the `triggers` table
-/// (alias `t`), the ordering and the limit.
-pub(crate) fn triggers_after(
-    connection: &Connection,
-    after: Uuid,
-    rest: &str,
-) -> Result<Vec<TriggerRecord>, StatementError> {
-    let mut statement = connection
-        .prepare(&format!("SELECT {COLUMNS} FROM triggers t WHERE t.trigger_id > ?1 AND {rest}"))?;
-    let mut records = Vec::new();
-    for row in statement.query_map([after.as_bytes()], read_trigger_row)? {
-        let (mut record, _) = row?;
-        load_parts(connection, &mut record)?;
-        records.push(record);
-    }
-    Ok(records)
 }

@@ -20,12 +20,13 @@ use uuid::Uuid;
 use crate::tables::authors::{KEEP_AUTHOR, SET_AUTHOR};
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::{
-    ConditionRecord, ConditionStateKey, PutTriggerOutcome, TRIGGERS, TriggerChange, TriggerFilter,
-    TriggerQuota, TriggerRecord, TriggerWriteAttribution,
+    ConditionRecord, ConditionStateKey, PutTriggerOutcome, TRIGGERS, TriggerAuthorKey, TriggerChange,
+    TriggerFilter, TriggerQuota, TriggerRecord, TriggerWriteAttribution,
 };
 
 const COLUMNS: &str = "trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful, \
-     failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, deleted_at";
+     failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, deleted_at, \
+     author_key, authored_at, is_author_revoked";
 
 /// Builds the `WHERE` clause and parameters for a filter. It has conditions only for the filter fields that
 /// are set, so that the planner can use an index.
@@ -116,7 +117,7 @@ fn write(
     let id = trigger.trigger_id.as_bytes();
     let sql = format!(
         "INSERT OR REPLACE INTO triggers ({COLUMNS}, bytes, is_endpoint)
-         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, NULL, ?15, ?16)"
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, NULL, ?17, ?18, ?19, ?15, ?16)"
     );
     transaction.prepare_cached(&sql)?.execute(rusqlite::params![
         id,
@@ -135,6 +136,9 @@ fn write(
         signed(revision),
         signed(bytes),
         trigger.is_endpoint(),
+        trigger.author.as_ref().map(|author| &author.prefix),
+        trigger.author.as_ref().map(|author| author.written_at.micros()),
+        trigger.is_author_revoked(),
     ])?;
     transaction.prepare_cached("DELETE FROM trigger_conditions WHERE trigger_id = ?1")?.execute([id])?;
     transaction.prepare_cached("DELETE FROM trigger_actions WHERE trigger_id = ?1")?.execute([id])?;
@@ -199,6 +203,7 @@ fn read_trigger_row(row: &Row<'_>) -> rusqlite::Result<(TriggerRecord, bool)> {
         created_at: timestamp(row, 11)?,
         updated_at: timestamp(row, 12)?,
         revision: unsigned(row, 13)?,
+        author: TriggerAuthorKey::from_columns(row.get(15)?, row.get(16)?, row.get(17)?),
     };
     Ok((record, row.get::<_, Option<i64>>(14)?.is_some()))
 }

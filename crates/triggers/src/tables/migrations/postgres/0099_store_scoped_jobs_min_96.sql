@@ -1,0 +1,3 @@
+-- The job IDs of events that were sequenced up to this second do not depend on their store. A new database has no such events.
+INSERT INTO shared_records SELECT 'triggers/unscoped_until', floor(extract(epoch FROM now()))::bigint::text
+WHERE EXISTS (SELECT 1 FROM sequence_counters) ON CONFLICT DO NOTHING;
