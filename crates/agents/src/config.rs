@@ -72,7 +72,7 @@ impl Default for Config {
             dead_letters_max: 100_000,
             trace_hops_max: 200_000,
             conversation_secs: 1_800,
-            remember_days: 1,
+            remember_days: 2,
             require_signed: false,
             deployers: Vec::new(),
             tools_allow: Vec::new(),

@@ -26,6 +26,8 @@ pub struct DeploymentCheck {
     pub started: bool,
     /// The quotas that the deployment's instances must fit within.
     pub quotas: Vec<QuotaDemand>,
+    /// Whether the deployment changes the agent's tools, including their secrets.
+    pub changes_tools: bool,
 }
 
 impl DeploymentService {
@@ -49,6 +51,8 @@ impl DeploymentService {
         instances::check_names(host.agents(), tenant_id, id, &request.name, count)
             .and_then(|()| tools.secrets().seal(tenant_id, &mut request.manifest, previous.as_deref()))
             .map_err(|problem| HostError::Manifest(vec![problem]))?;
+        let changes_tools = previous
+            .is_none_or(|previous| tools.secrets().tools_differ(tenant_id, &previous, &request.manifest));
         host.store().check_capacity()?;
         let running = present.map(|agent| instance_group(host, &agent)).unwrap_or_default();
         let quotas = quotas(host, tenant_id, [running.len() as u64, count.into()]);
@@ -56,7 +60,7 @@ impl DeploymentService {
             Err(_) | Ok(Err(HostError::Busy)) => false,
             Ok(result) => result.map(|()| true)?,
         };
-        Ok(DeploymentCheck { started, quotas })
+        Ok(DeploymentCheck { started, quotas, changes_tools })
     }
 
     async fn try_start(

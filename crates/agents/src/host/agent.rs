@@ -168,9 +168,13 @@ impl Agent {
         self.trial().filter(|trial| !trial.candidate.allow_state_loss)?.state_problem.get().cloned()
     }
 
-    /// Schedules a start without waiting for a message, unless the agent's start is known to set no timer.
+    /// Schedules a start without waiting for a message, unless the agent's start is known to set no timer and has
+    /// no lost state to report.
     pub(super) fn request_start(self: &Arc<Self>) {
-        let is_passive = self.record_mut().is_passive;
+        let is_passive = {
+            let record = self.record_mut();
+            record.is_passive && !record.has_unsaved_state
+        };
         self.update_schedule(|schedule| schedule.needs_start = !is_passive && !schedule.is_resident);
     }
 
@@ -342,6 +346,7 @@ pub(super) mod tests {
             position,
             last_lines: Vec::new(),
             is_passive: false,
+            has_unsaved_state: false,
         }
     }
 

@@ -162,8 +162,9 @@ impl AgentWorker {
             self.call_shutdown_hook(agent, execution);
         }
         self.drop_instance(agent, execution);
-        if let Some(state) = state {
-            self.save_state(agent, execution, state);
+        match state {
+            Some(state) => self.save_state(agent, execution, state),
+            None => self.set_unsaved_state(agent, false),
         }
         self.drop_keys(agent, execution);
         agent.current().module = None;

@@ -34,6 +34,8 @@ pub(super) struct ExecutionState {
     pub(super) keys: AgentKeys,
     /// Whether the store may hold a saved state for the next instance.
     pub(super) has_state: bool,
+    /// Whether the instance has handled a message or a timer since it started or its state was saved.
+    pub(super) has_run: bool,
     /// The message being handled, from before the instance starts until the call's outcome is recorded.
     pub(super) current_message: Option<QueuedMessage>,
     /// The ID of the timer that failed most recently, and its number of failed attempts.
@@ -50,6 +52,7 @@ impl Default for ExecutionState {
             version: 0,
             keys: AgentKeys::default(),
             has_state: true,
+            has_run: false,
             current_message: None,
             failed_timer: None,
             has_crashed: false,
@@ -131,6 +134,12 @@ impl AgentWorker {
         is_probe: bool,
     ) -> Result<bool, String> {
         let host = self.host();
+        if execution.resident.is_none() && agent.record_mut().has_unsaved_state {
+            self.report_state_loss(
+                agent,
+                "its process ended without saving it; the agent continues from its last saved state, if any",
+            );
+        }
         if !host.prepare_module(agent)? {
             return Ok(false);
         }
@@ -204,6 +213,7 @@ impl AgentWorker {
         agent.record_usage(resident.memory_bytes(), execution.keys.bytes());
         execution.resident = Some(resident);
         execution.version = version;
+        execution.has_run = false;
         let is_restart = {
             let mut tally = agent.counters();
             tally.starts += 1;

@@ -144,7 +144,7 @@ impl AgentWorker {
         let mut execution = agent.execution();
         let waiting = execution.current_message.take();
         let problem = "internal host error during this call; see the node's log";
-        self.delete_saved_state(agent, &mut execution);
+        self.lose_state(agent, &mut execution, problem);
         self.handle_crash(agent, &mut execution, problem, CrashCause::Agent);
         self.drop_keys(agent, &mut execution);
         agent.schedule().mark_overdue_timers_due(Instant::now());
@@ -223,6 +223,7 @@ impl AgentWorker {
 
     /// Deletes the saved state of an earlier instance from the store.
     pub(super) fn delete_saved_state(&self, agent: &Agent, execution: &mut ExecutionState) {
+        self.set_unsaved_state(agent, false);
         if mem::take(&mut execution.has_state) {
             let forgotten = vec![StoreChange::State { agent: agent.id(), state: None }];
             self.host().store().commit_as(agent.fence(), forgotten, |_| {});
@@ -241,7 +242,7 @@ impl AgentWorker {
         agent.logs().append_call_lines(effects.logs, effects.logs_dropped, self.host().clock().now());
         let is_broken = execution.resident.as_ref().is_none_or(ResidentInstance::is_broken);
         if is_broken {
-            self.delete_saved_state(agent, execution);
+            self.lose_state(agent, execution, &format!("its instance crashed: {failure}"));
             self.handle_crash(agent, execution, &failure.to_string(), cause);
         } else {
             self.log_to_agent(agent, LogLevel::Warn, failure.to_string());

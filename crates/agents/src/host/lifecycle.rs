@@ -86,6 +86,7 @@ impl AgentHostHandle {
             position: registry.next_position(),
             last_lines: Vec::new(),
             is_passive: false,
+            has_unsaved_state: false,
         };
         if self.store().is_replicated() {
             return self.add_replicated(AgentRecord { state: AgentState::Loaded, ..record }, also).await;

@@ -68,6 +68,37 @@ impl AgentWorker {
             kept,
             OutgoingEffects::default(),
         );
+        execution.has_run = false;
+        self.set_unsaved_state(agent, false);
+    }
+
+    /// Records that a crash would now lose state. Call it before the effects of a successful call are committed.
+    pub(super) fn note_unsaved_state(&self, agent: &Agent, execution: &mut ExecutionState) {
+        let exports_state =
+            || agent.current().module.as_ref().is_some_and(|module| module.exports("export_state"));
+        if !std::mem::replace(&mut execution.has_run, true) && exports_state() {
+            self.set_unsaved_state(agent, true);
+        }
+    }
+
+    pub(super) fn set_unsaved_state(&self, agent: &Agent, is_unsaved: bool) {
+        if agent.record_mut().has_unsaved_state != is_unsaved {
+            self.host().write_record(
+                agent,
+                Vec::new(),
+                |record| record.has_unsaved_state = is_unsaved,
+                |_| {},
+            );
+        }
+    }
+
+    /// Discards the state of an instance that has crashed, and reports that if it had any.
+    pub(super) fn lose_state(&self, agent: &Agent, execution: &mut ExecutionState, problem: &str) {
+        let has_saved_state = execution.has_state && execution.resident.is_some();
+        if has_saved_state || agent.record_mut().has_unsaved_state {
+            self.report_state_loss(agent, problem);
+        }
+        self.delete_saved_state(agent, execution);
     }
 
     /// Exports the instance's state, if it has one. An export that breaks the instance counts as a crash.
@@ -144,6 +175,7 @@ impl AgentWorker {
             host.clock().now(),
         );
         host.store().commit(vec![notice], |_| {});
+        self.set_unsaved_state(agent, false);
     }
 }
 

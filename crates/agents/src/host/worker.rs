@@ -199,6 +199,7 @@ impl AgentWorker {
         match result {
             Ok(()) => {
                 execution.record_success(agent);
+                self.note_unsaved_state(agent, execution);
                 let copy =
                     (execution.is_shadowed() && replayed_timer(&message).is_none()).then(|| effects.clone());
                 self.apply_effects(
@@ -276,6 +277,7 @@ impl AgentWorker {
         match report.result.clone() {
             Ok(()) => {
                 execution.record_success(agent);
+                self.note_unsaved_state(agent, execution);
                 let cause = agent.timer_message(id);
                 agent.schedule().remove_timer(id);
                 let changes = vec![StoreChange::TimerGone { agent: agent.id(), id }];

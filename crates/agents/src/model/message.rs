@@ -209,7 +209,7 @@ pub struct MessageDraft {
     /// The vocabulary of the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ontology: Option<String>,
-    /// The delivery guarantee.
+    /// The delivery guarantee. It defaults to `exactly_once` for a client, and for an agent to that of the message being handled.
     #[serde(default)]
     pub delivery: DeliveryGuarantee,
     /// The message's priority.
@@ -222,6 +222,17 @@ pub struct MessageDraft {
 }
 
 impl MessageDraft {
+    /// Whether the JSON text of a valid draft has a `delivery` field. It is parsed again only if it could contain that name.
+    pub(crate) fn names_delivery(text: &[u8]) -> bool {
+        #[derive(Deserialize)]
+        struct DraftDeliveryField {
+            delivery: Option<DeliveryGuarantee>,
+        }
+        str::from_utf8(text).is_ok_and(|text| text.contains("delivery") || text.contains("\\u"))
+            && serde_json::from_slice(text)
+                .is_ok_and(|members: DraftDeliveryField| members.delivery.is_some())
+    }
+
     /// Creates a draft addressed to one agent, with defaults for all other fields.
     pub fn to(agent: impl Into<String>, performative: Performative, content: MessageContent) -> Self {
         Self {

@@ -68,6 +68,10 @@ impl AgentMessageRouter {
     ) -> Result<SendOutcome, SendError> {
         if matches!(origin.sender, MessageParty::Client(_)) {
             self.0.network.0.check_accepting_messages()?;
+            if self.0.store.is_near_eviction(origin.tenant_id) {
+                let problem = "the organization has too many dead letters; retry or delete them with `bowline agent dead-letters`";
+                return Err(SendError::new(FailureReason::ResourceExhausted, problem));
+            }
         }
         self.send_bypassing_intake(&origin, draft).await
     }

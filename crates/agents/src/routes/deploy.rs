@@ -33,7 +33,7 @@ use super::node_request::{NodeRequest, SerializedResponse};
 use super::{AgentRoutes, HostedAgentState, run_to_completion, spawn_blocking_read, wait_max};
 use crate::deployments::{DeployRequest, DeploymentCheck};
 use crate::host::HostError;
-use crate::model::deployment::{Deployment, Strategy};
+use crate::model::deployment::{Deployment, DeploymentState, Strategy};
 use crate::model::{AgentName, MODULE_BYTES_MAX, Manifest};
 use crate::store::VersionRecord;
 
@@ -293,6 +293,17 @@ impl NewAgentVersion {
     }
 }
 
+/// Names a deployment in the audit log by how far it has come.
+fn audit_action(response: &SerializedResponse) -> &'static str {
+    let response: serde_json::Value = serde_json::from_str(response.get()).unwrap_or_default();
+    let deployment = response.get("data").unwrap_or(&response);
+    match DeploymentState::deserialize(&deployment["state"]) {
+        Ok(DeploymentState::Completed) => "agent.deployed",
+        Ok(DeploymentState::Failed | DeploymentState::RolledBack) => "agent.deployment_failed",
+        Ok(DeploymentState::Validating | DeploymentState::Running) | Err(_) => "agent.deployment_began",
+    }
+}
+
 impl HostedAgentState {
     async fn deploy(
         self: &Arc<Self>,
@@ -308,7 +319,7 @@ impl HostedAgentState {
         choose()?;
         let call = upload.into_call(member, tenant_id, name.clone(), new);
         let deployment = self.execute_on_chosen_node(&NodeRequest::Deploy(Box::new(call)), choose).await?;
-        self.record_audit_entry(member, tenant_id, "agent.deployed", name.clone()).await;
+        self.record_audit_entry(member, tenant_id, audit_action(&deployment), name.clone()).await;
         if let Some(agent) = self.host.agents().find(tenant_id, name.as_str()) {
             if let Some(member) = self.member.as_ref()
                 && !agent.manifest().events.is_empty()

@@ -74,7 +74,7 @@ pub(super) struct AgentInvocationRequest {
     /// How the reply is returned.
     #[serde(default)]
     mode: InvocationMode,
-    /// The delivery guarantee. The default is `exactly_once` with `message_id` or `Idempotency-Key`, else `at_most_once`.
+    /// The delivery guarantee. The default is `exactly_once`.
     delivery: Option<DeliveryGuarantee>,
     /// The message's id. A repeat within `agents.remember_days` has no second effect and returns the first reply.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -122,8 +122,7 @@ impl AgentInvocationRequest {
                     "must be durable with a message id or idempotency key",
                 ));
             }
-            (None, Some(_)) => DeliveryGuarantee::ExactlyOnce,
-            (delivery, _) => delivery.unwrap_or_default(),
+            (delivery, _) => delivery.unwrap_or(DeliveryGuarantee::ExactlyOnce),
         };
         Ok(MessageDraft {
             message_id,

@@ -22,7 +22,8 @@ pub(super) fn result_of(call: &NamedActionCall) -> CallToolResult {
 
 /// The receiver's own result, if there is nothing else that the model must know.
 fn receiver_result(call: &NamedActionCall) -> Option<CallToolResult> {
-    let is_plain = call.state == CallState::Succeeded && !(call.joined || call.replayed || call.result_truncated);
+    let is_plain =
+        call.state == CallState::Succeeded && !(call.joined || call.replayed || call.result_truncated);
     let value = call.result.as_ref().filter(|value| is_plain && *value != "")?;
     if call.action_type == "mcp" {
         // The server's `_meta` and result type describe its session with the node, so they are not passed on.
@@ -68,9 +69,9 @@ pub(super) fn task_of(call: &NamedActionCall) -> DetailedTask {
         CallState::Cancelled => TaskPayload::Cancelled,
         // An MCP task fails only on a protocol error, so a rejected or failed call is reported as the result
         // of a completed task.
-        _ => TaskPayload::Completed {
-            result: json!(result_of(call)).as_object().cloned().unwrap_or_default(),
-        },
+        _ => {
+            TaskPayload::Completed { result: json!(result_of(call)).as_object().cloned().unwrap_or_default() }
+        }
     };
     DetailedTask::new(task.with_status_message(status(call)).with_poll_interval_ms(interval_ms), payload)
 }
@@ -125,7 +126,9 @@ fn next_step(call: &NamedActionCall) -> Option<String> {
 
 fn how_to_poll(call: &NamedActionCall) -> String {
     let key = polling_key(call.id);
-    format!("To get its outcome, repeat the request later with the same arguments and {KEY_ARGUMENT} \"{key}\".")
+    format!(
+        "To get its outcome, repeat the request later with the same arguments and {KEY_ARGUMENT} \"{key}\"."
+    )
 }
 
 /// The images, audio and resources in an MCP tool's result, which a model cannot read as JSON. Its text is in `result`.

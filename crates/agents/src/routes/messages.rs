@@ -23,7 +23,7 @@ use super::views::MessageHopResponse;
 use super::{AgentRoutes, HostedAgentState, organization_required_error, spawn_blocking_read};
 use crate::cluster::QueuedWrite;
 use crate::host::MessageOrigin;
-use crate::model::{ConversationId, MessageDraft, MessageId, MessageParty};
+use crate::model::{ConversationId, DeliveryGuarantee, MessageDraft, MessageId, MessageParty};
 use crate::router::AgentMessageRouter;
 use crate::traces::{HopQuery, HopSelection};
 
@@ -73,7 +73,7 @@ pub struct MessageSentResponse {
 
 /// Send a message to an agent, or to agents with a capability. Any reply is added to the conversation.
 #[utoipa::path(post, path = "/api/v1/messages", operation_id = "send_agent_message", tag = "agents", request_body = MessageDraft, responses(
-    (status = 202, description = "The message is queued and, if durable, written to disk", body = MessageSentResponse),
+    (status = 202, description = "The message is queued and, unless it is `at_most_once`, written to disk", body = MessageSentResponse),
     (status = 404, description = "`AGENT_NOT_FOUND`: no such agent, or none with the capability"),
     (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent is not accepting messages"),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
@@ -87,6 +87,9 @@ pub(super) async fn send(
     let organization = member.require_organization_or_all(Permission::Write)?;
     let open = state.hosted_state()?;
     let mut draft: MessageDraft = parse_json(&body)?;
+    if !MessageDraft::names_delivery(&body) {
+        draft.delivery = DeliveryGuarantee::ExactlyOnce;
+    }
     drop(body);
     let standing = open.catch_up_for(organization, draft.to.as_deref()).await;
     if !(standing == NodeClusterStatus::Minority && draft.delivery.is_durable()) {

@@ -1,7 +1,7 @@
 //! Writes dead letters and enforces their limit.
 //!
 //! The tenant with the most dead letters loses its oldest, so one tenant's failures cannot evict the few of another. The
-//! choice depends only on the table's contents.
+//! choice depends only on the table's contents. Long before that, the router rejects the messages of that tenant's clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,15 @@ impl DeadLetterIndex {
             index.keys.entry(letter.value().0).or_default().insert(key.value());
         }
         Ok(index)
+    }
+
+    /// The tenant that would lose dead letters first, once half of the limit is used. The other half is for the
+    /// messages that have already been accepted.
+    pub(super) fn tenant_near_eviction(&self, count: u64) -> Option<u128> {
+        if count <= self.dead_letters_max / 2 {
+            return None;
+        }
+        self.keys.iter().max_by_key(|(_, keys)| keys.len()).map(|(tenant, _)| *tenant)
     }
 
     pub(super) fn add(

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bowline_cluster::Cluster;
 use bowline_runtime::Clock;
-use bowline_types::AgentId;
+use bowline_types::{AgentId, TenantId};
 use hdrhistogram::Histogram;
 use redb::{Database, DatabaseError, ReadTransaction, ReadableDatabase, ReadableTableMetadata};
 
@@ -64,6 +64,7 @@ impl StoreFile {
             messages: 0,
             dead_letters: 0,
             dead_letters_evicted: 0,
+            tenant_near_eviction: None,
             notices: 0,
             damaged: 0,
             file_bytes: 0,
@@ -150,11 +151,20 @@ impl StoreFile {
     }
 
     pub(super) fn report_evictions(&self, indexes: &mut StoreIndexes) {
+        {
+            let mut metrics = self.lock_metrics();
+            let tenant = indexes.dead_letters.tenant_near_eviction(metrics.dead_letters);
+            metrics.tenant_near_eviction = tenant.map(|tenant| TenantId::new(uuid::Uuid::from_u128(tenant)));
+        }
         for (tenant, count) in mem::take(&mut indexes.dead_letters.evicted) {
             self.lock_metrics().dead_letters_evicted += count;
             let tenant_id = uuid::Uuid::from_u128(tenant);
             tracing::error!(component = "agents", %tenant_id, count, "Dead letters evicted at agents.dead_letters_max");
         }
+    }
+
+    pub(super) fn is_near_eviction(&self, tenant_id: TenantId) -> bool {
+        self.lock_metrics().tenant_near_eviction == Some(tenant_id)
     }
 
     pub(super) fn metrics(&self) -> AgentStoreMetrics {

@@ -117,6 +117,11 @@ impl AgentStore {
         }
     }
 
+    /// Whether more messages could evict the organization's dead letters.
+    pub(crate) fn is_near_eviction(&self, tenant_id: bowline_types::TenantId) -> bool {
+        self.0.file.is_near_eviction(tenant_id)
+    }
+
     pub(crate) fn is_replicated(&self) -> bool {
         matches!(self.0.sink, ChangeSink::Log(_))
     }

@@ -224,6 +224,9 @@ pub(crate) struct AgentRecord {
     /// Whether its last start set no timer, in which case it needs no instance until a message arrives.
     #[serde(default)]
     pub(crate) is_passive: bool,
+    /// Whether an instance that exports its state has handled a message or a timer since that state was saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_unsaved_state: bool,
 }
 
 /// One version of an agent.
@@ -353,6 +356,8 @@ pub(crate) struct AgentStoreMetrics {
     pub(crate) dead_letters: u64,
     /// Dead letters evicted since the process started.
     pub(crate) dead_letters_evicted: u64,
+    /// The organization whose clients' messages are rejected, so that its dead letters are not evicted.
+    pub(crate) tenant_near_eviction: Option<TenantId>,
     /// The number of notices that have not been appended to the event log yet.
     pub(crate) notices: u64,
     /// The number of records that could not be read since the process started.

@@ -110,6 +110,7 @@ pub(super) fn record(id: AgentId, position: u64) -> StoreChange {
         position,
         last_lines: Vec::new(),
         is_passive: false,
+        has_unsaved_state: false,
     }))
 }
 

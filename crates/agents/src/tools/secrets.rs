@@ -56,6 +56,15 @@ impl ToolSecrets {
         Ok(())
     }
 
+    /// Whether the tools of two sealed manifests differ, including their secrets.
+    pub(crate) fn tools_differ(&self, tenant_id: TenantId, old: &Manifest, new: &Manifest) -> bool {
+        let [old, new] = [old, new].map(|manifest| {
+            let mut tools = manifest.tools.clone();
+            tools.iter_mut().try_for_each(|(name, tool)| self.unseal(tenant_id, name, tool)).map(|()| tools)
+        });
+        old.is_err() || old != new
+    }
+
     /// Replaces every mask with its secret.
     pub(super) fn unseal(
         &self,

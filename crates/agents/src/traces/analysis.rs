@@ -37,12 +37,16 @@ pub struct MessageMatchCounts {
     pub by_reason: BTreeMap<String, u64>,
     /// Matches per minute, keyed by the start of the minute; the last 1,440 entries.
     pub by_minute: BTreeMap<String, u64>,
+    /// The time of the oldest trace, if it is later than the start of the requested period.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub covered_since: Option<Timestamp>,
 }
 
 impl MessageMatchCounts {
     /// Adds the counts of another node.
     pub(crate) fn merge(mut self, other: Self) -> Self {
         self.total += other.total;
+        self.covered_since = self.covered_since.max(other.covered_since);
         let tables = [
             (&mut self.by_agent, other.by_agent),
             (&mut self.by_performative, other.by_performative),
@@ -164,6 +168,7 @@ mod tests {
             by_performative: two("request"),
             by_reason: one("handler_failed"),
             by_minute,
+            covered_since: None,
         };
         assert_eq!(found, expected);
         assert_eq!(

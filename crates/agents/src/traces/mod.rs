@@ -173,7 +173,11 @@ impl MessageTraceBuffer {
     ) -> Result<MessageMatchCounts, PatternError> {
         let pages = self.0.pages.snapshot();
         let hops = collect_hops(&pages, Some(last), |hop| belongs_to_tenant(tenant, hop));
-        MessageMatchCounts::count_matches(hops.into_iter().filter_map(StoredHopRef::decode), pattern)
+        let counts =
+            MessageMatchCounts::count_matches(hops.into_iter().filter_map(StoredHopRef::decode), pattern)?;
+        let has_older_hops = pages.hops(None).count() > pages.hops(Instant::now().checked_sub(last)).count();
+        let covered_since = pages.hops(None).map(|hop| hop.at).min().filter(|_| !has_older_hops);
+        Ok(MessageMatchCounts { covered_since, ..counts })
     }
 
     /// Returns an agent's calls within the window `last`, in chronological order.

@@ -77,7 +77,7 @@ pub struct InvokeOptions {
     /// The conversation [default: a new one]
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
-    /// The delivery guarantee; exactly_once by default with an id or key, else at_most_once
+    /// The delivery guarantee: exactly_once (the default), at_least_once or at_most_once
     #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
     delivery: Option<String>,
     /// The message id; resending it only prints the original reply

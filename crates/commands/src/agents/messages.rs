@@ -77,7 +77,7 @@ pub struct SendOptions {
     /// The conversation [default: a new one]
     #[arg(long, alias = "conversation-id", value_name = "ID")]
     conversation: Option<ConversationId>,
-    /// The delivery guarantee: at_most_once, at_least_once or exactly_once
+    /// The delivery guarantee: exactly_once (the default), at_least_once or at_most_once
     #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
     delivery: Option<String>,
     /// The priority: low, normal, high or critical
@@ -191,11 +191,18 @@ pub async fn send(api: &AgentApiClient<'_>, typed: &str, options: SendOptions) -
     let Some(answer) = api.request_text(Call::post(&["api", "v1", "messages"], &body)?).await? else {
         return Ok(CommandExitCode::Done);
     };
+    let sent: MessageSentResponse = answers::parse(&answer)?;
+    if sent.status == "queued" {
+        api.warn(format!(
+            "the message is only on this member's disk until the partition heals; to make it durable, send it to a member of \
+             the majority with --id {}",
+            sent.message_id
+        ));
+    }
     if api.context.is_json() {
         output::line(&answer)?;
         return Ok(CommandExitCode::Done);
     }
-    let sent: MessageSentResponse = answers::parse(&answer)?;
     output::fields([
         ("message", format_cell(&sent.message_id)),
         ("conversation", format_cell(&sent.conversation_id)),
@@ -336,6 +343,9 @@ pub async fn analyze(api: &AgentApiClient<'_>, options: AnalyzeOptions) -> Comma
     }
     let found: MessageMatchCounts = answers::parse(&answer)?;
     output::line(&format!("{} messages match", format_cell(&found.total)))?;
+    if let Some(since) = found.covered_since {
+        api.warn(format!("this covers only the time since {since}, because the node has no earlier traces"));
+    }
     for (counts, title) in [
         (found.by_agent, "agent"),
         (found.by_performative, "purpose"),

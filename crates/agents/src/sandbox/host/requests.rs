@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::guest_memory::{HostCallError, HostErrorCode, HostFunctionResult, read, write_to_buffer};
 use super::{AgentHost, random_source_trap};
-use crate::model::{CONTENT_BYTES_MAX, DeliveryGuarantee, LogLevel, MessageContent, MessageDraft};
+use crate::model::{CONTENT_BYTES_MAX, LogLevel, MessageContent, MessageDraft};
 use crate::sandbox::{MessageSendEffect, TimerChange, ToolCall};
 
 /// The maximum size of a draft or tool call as JSON text, in bytes, covering the content and the other
@@ -76,7 +76,8 @@ impl AgentHost {
             return Err(HostErrorCode::TooLarge.into());
         }
         self.reserve_request_bytes(text.len())?;
-        let has_delivery = draft.delivery != DeliveryGuarantee::default() || has_delivery_field(text);
+        let has_delivery = draft.delivery != crate::model::DeliveryGuarantee::default()
+            || MessageDraft::names_delivery(text);
         self.effects.sends.push(MessageSendEffect { draft, is_reply, has_delivery });
         Ok(0)
     }
@@ -171,14 +172,4 @@ impl AgentHost {
         self.log(LogLevel::Warn, problem);
         code.into()
     }
-}
-
-/// Whether a valid draft has a `delivery` field. The text is parsed again only if it could contain that name.
-fn has_delivery_field(draft: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    struct DraftDeliveryField {
-        delivery: Option<DeliveryGuarantee>,
-    }
-    str::from_utf8(draft).is_ok_and(|text| text.contains("delivery") || text.contains("\\u"))
-        && serde_json::from_slice(draft).is_ok_and(|members: DraftDeliveryField| members.delivery.is_some())
 }

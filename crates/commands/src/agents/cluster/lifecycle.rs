@@ -167,7 +167,9 @@ pub async fn back_up(data: &Path, folder: &Path) -> Result<(), CommandError> {
         .map_or_else(|| BackupSource::Sqlite(DataFolder::database_in(data)), BackupSource::Postgres);
     let options = CreateBackupOptions {
         source,
-        key_folder: None,
+        data: data.to_owned(),
+        has_clear_keys: false,
+        is_scheduled: false,
         recipients: local_settings::recipients()?,
         files: Some(SubsystemFileSource::Folder(Box::new(config))),
         now: SystemClock.now(),

@@ -126,7 +126,14 @@ pub(super) async fn show(
     if status.standing != NodeClusterStatus::Removed {
         lines.push(format!("Nodes: {}/{} active", active.count(), members.len()));
     }
+    let missing: Vec<String> = members
+        .iter()
+        .filter(|member| member.status != PeerHealth::Alive)
+        .map(|member| format!("{} ({})", format_cell(&member.node), format_cell(&member.status)))
+        .collect();
+    let missing = (!missing.is_empty()).then(|| format!("Missing: {}", missing.join(", ")));
     lines.extend(status.leader.as_ref().map(|leader| format!("Leader: {leader}")));
+    lines.extend(missing);
     print_response(session, &status.document, lines)?;
     if status.members_expected as usize > members.len() {
         session.api.warn(format!(
