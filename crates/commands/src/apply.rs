@@ -1,8 +1,8 @@
 //! `bowline apply`: creates or updates the resources of one file, by name.
 //!
 //! Planning only reads, and covers the whole file before the first write. The writes are not one transaction: after a failure,
-//! applying the file again continues with what still differs. `--prune` deletes after all writes. Without it, only the actions of a guarded
-//! MCP server's denied or removed tools are deleted.
+//! applying the file again continues with what still differs. What the file created and no longer names is disabled after all writes,
+//! or deleted with `--prune`.
 
 #[cfg(feature = "triggers")]
 mod actions;
@@ -18,6 +18,7 @@ mod inbound;
 mod inventory;
 #[cfg(feature = "triggers")]
 mod mcp_servers;
+mod orphans;
 mod quotas;
 #[cfg(feature = "triggers")]
 mod references;
@@ -32,7 +33,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bowline_files::StructuredDocument;
-use bowline_gateway::responses::QuotaDemand;
+use bowline_gateway::responses::{QuotaDemand, WriteCheck};
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
 use bowline_terminal::output;
@@ -43,7 +44,8 @@ use serde_json::{Value, json};
 use self::api::ApplyApiClient;
 use self::difference::{FieldDifference, differences};
 use self::file::{ApplyResourceKind, DeclaredResource};
-use self::inventory::{AppliedResourceInventory, OrphanedResource};
+use self::inventory::AppliedResourceInventory;
+use self::orphans::{OrphanChange, OrphanedResource};
 use self::quotas::PlannedQuotaUsage;
 use self::variables::ExpandedVariables;
 
@@ -55,10 +57,10 @@ pub(crate) struct Options {
     /// Validate the file and show the differences without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Delete the resources that this file created and no longer names
+    /// Delete the resources that this file created and no longer names, instead of disabling them
     #[arg(long)]
     prune: bool,
-    /// Also update resources that contain secrets, which cannot be compared with the stored ones
+    /// Write the resources that contain secrets even if nothing has changed
     #[arg(long)]
     update_secrets: bool,
     /// The organization [default: the API key's, or the saved tenant]
@@ -86,6 +88,8 @@ struct ResourcePlan {
     body: Value,
     differences: Vec<FieldDifference>,
     has_secrets: bool,
+    /// Whether it is an agent that an earlier run has stopped.
+    needs_resume: bool,
     warnings: Vec<String>,
     /// The quotas that the write would consume. Empty if no write is needed.
     quotas: Vec<QuotaDemand>,
@@ -107,10 +111,25 @@ impl ResourcePlan {
         self.stored.is_none() || !self.differences.is_empty() || (self.has_secrets && updates_secrets)
     }
 
-    /// Asks the node to validate the write at `path`, if the write is needed.
-    async fn validated_by_node(mut self, api: &ApplyApiClient, path: &[&str]) -> Result<Self, CommandError> {
+    /// Whether the node must check the write. Only it can tell whether a secret has changed.
+    fn needs_check(&self) -> bool {
+        self.is_needed(true)
+    }
+
+    fn accept_check(&mut self, api: &ApplyApiClient, check: WriteCheck) {
+        if check.changes_settings && !self.is_needed(false) {
+            self.differences.push(FieldDifference::hidden("secrets"));
+        }
         if self.is_needed(api.updates_secrets) {
-            self.quotas = api.check(path, &self.body).await?;
+            self.quotas = check.quotas;
+        }
+    }
+
+    /// Asks the node to validate the write at `path`, if the write may be needed.
+    async fn validated_by_node(mut self, api: &ApplyApiClient, path: &[&str]) -> Result<Self, CommandError> {
+        if self.needs_check() {
+            let check = api.check(path, &self.body).await?;
+            self.accept_check(api, check);
         }
         Ok(self)
     }
@@ -137,7 +156,7 @@ async fn apply(
     variables: &ExpandedVariables,
 ) -> CommandResult {
     let identity = inventory::record_name(file::take_id(&mut content)?, &options.file);
-    let resources = file::resources(content, document, &options.file)?;
+    let mut resources = file::resources(content, document, &options.file)?;
     #[cfg(feature = "triggers")]
     for resource in &resources {
         let checked = actions::check_variables(resource, variables);
@@ -145,28 +164,26 @@ async fn apply(
     }
     let api = ApplyApiClient::connect(context, options).await?;
     #[cfg(feature = "triggers")]
-    let mut resources = resources;
-    #[cfg(feature = "triggers")]
     let servers = mcp_servers::ExpandedMcpServers::expand(&api, &mut resources).await?;
     #[cfg(feature = "triggers")]
     let withdrawn = servers.withdrawn.as_slice();
     #[cfg(not(feature = "triggers"))]
     let withdrawn: &[OrphanedResource] = &[];
     let mut inventory = AppliedResourceInventory::load(&api, identity, options.prune).await?;
-    let mut orphans = match inventory.orphans(&api, &resources).await {
-        Err(failure) if !options.prune => {
-            warn(variables, "cannot check for resources that the file no longer names", &failure);
-            None
+    let mut orphans = inventory.orphans(&api, &resources).await?;
+    orphans.retain(|orphan| !withdrawn.iter().any(|old| old.kind == orphan.kind && old.name == orphan.name));
+    for resource in &mut resources {
+        let has_switch = matches!(resource.kind, ApplyResourceKind::Trigger | ApplyResourceKind::Endpoint);
+        if has_switch && inventory.has_disabled(resource) && resource.definition.get("enabled").is_none() {
+            resource.definition["enabled"] = true.into();
         }
-        orphans => Some(orphans?),
-    };
-    if let Some(orphans) = &mut orphans {
-        orphans
-            .retain(|orphan| !withdrawn.iter().any(|old| old.kind == orphan.kind && old.name == orphan.name));
     }
-    let pruned: Vec<_> =
-        orphans.iter().flatten().filter(|orphan| options.prune && orphan.prune_blocker.is_none()).collect();
-    let plans = plan_file(&api, &resources, &pruned).await?;
+    let pruned: Vec<_> = orphans.iter().filter(|orphan| orphan.prune_blocker.is_none()).collect();
+    let mut plans = plan_file(&api, &resources, &pruned).await?;
+    for (resource, plan) in resources.iter().zip(&mut plans) {
+        let is_stopped = plan.stored.as_ref().is_some_and(|stored| stored["state"] == "stopped");
+        plan.needs_resume = is_stopped && inventory.has_disabled(resource);
+    }
     let mut reports = Vec::new();
     let mut orphan_reports = Vec::new();
     let mut written = Vec::new();
@@ -186,12 +203,12 @@ async fn apply(
         }
         for old in withdrawn {
             if !options.dry_run {
-                old.delete(&api).await?;
+                old.apply(&api, OrphanChange::Deleted).await?;
             }
-            orphan_reports.push(report_orphan(context, options, old, None, variables)?);
+            orphan_reports.push(report_orphan(context, options, old, OrphanChange::Deleted, variables)?);
         }
         for (resource, mut plan) in resources.iter().zip(plans) {
-            if plan.is_needed(options.update_secrets) && !options.dry_run {
+            if (plan.is_needed(options.update_secrets) || plan.needs_resume) && !options.dry_run {
                 let result = Box::pin(write(&api, resource, &mut plan)).await;
                 result.map_err(|failure| {
                     resource.annotate_failure(failure, "the resources before it were applied")
@@ -200,25 +217,30 @@ async fn apply(
             }
             reports.push(report(context, options, resource, plan, variables)?);
         }
-        for orphan in orphans.iter().flatten() {
-            if options.prune && !options.dry_run && orphan.prune_blocker.is_none() {
-                orphan.delete(&api).await?;
+        for orphan in &mut orphans {
+            let change = orphan.change(options.prune);
+            if !options.dry_run {
+                orphan.apply(&api, change).await?;
+                orphan.is_disabled |= change == OrphanChange::Disabled;
             }
-            let reason = orphan.prune_blocker.or((!options.prune).then_some("--prune deletes it"));
-            orphan_reports.push(report_orphan(context, options, orphan, reason, variables)?);
+            orphan_reports.push(report_orphan(context, options, orphan, change, variables)?);
         }
         Ok::<(), CommandError>(())
     };
     let result = execution.await;
     if options.prune && result.is_ok() {
-        orphans = Some(Vec::new());
+        orphans.clear();
     }
     // The inventory is recorded even after a failure, because the next run could not otherwise tell who
     // created a resource.
     if !options.dry_run
-        && let Err(failure) = inventory.record(&api, &resources, &written, orphans.as_deref()).await
+        && let Err(failure) = inventory.record(&api, &resources, &written, &orphans).await
     {
-        warn(variables, "the new resources were not recorded, so --prune will never delete them", &failure);
+        warn(
+            variables,
+            "the new resources were not recorded, so removing them from the file will not disable them",
+            &failure,
+        );
     }
     result?;
     if context.is_json() {
@@ -249,7 +271,7 @@ async fn plan_file(
     }
     for orphan in pruned {
         orphan
-            .check_deletion(api)
+            .check_permission(api)
             .await
             .map_err(|failure| orphan.annotate_failure(failure, "nothing was changed"))?;
     }
@@ -319,18 +341,15 @@ fn report(
     context: &CommandContext,
     options: &Options,
     resource: &DeclaredResource,
-    mut plan: ResourcePlan,
+    plan: ResourcePlan,
     variables: &ExpandedVariables,
 ) -> Result<Value, CommandError> {
-    let is_needed = plan.is_needed(options.update_secrets);
+    let is_needed = plan.is_needed(options.update_secrets) || plan.needs_resume;
     let change = match plan.stored {
         None => "created",
         Some(_) if is_needed => "updated",
         Some(_) => "unchanged",
     };
-    if plan.has_secrets && !is_needed {
-        plan.warnings.push("secrets were not compared; if one has changed, use --update-secrets".to_owned());
-    }
     let kind = resource.kind.noun();
     let name = variables.redact(&resource.name);
     let differences: Vec<_> =
@@ -350,26 +369,30 @@ fn report(
     )
 }
 
-/// Like [`report`], for a resource that the file no longer names. `reason` says why it is kept.
+/// Like [`report`], for a resource that the file no longer names.
 fn report_orphan(
     context: &CommandContext,
     options: &Options,
     orphan: &OrphanedResource,
-    reason: Option<&str>,
+    change: OrphanChange,
     variables: &ExpandedVariables,
 ) -> Result<Value, CommandError> {
     let kind = orphan.kind.noun();
     let name = variables.redact(&orphan.name);
+    let (change, reason) = match change {
+        OrphanChange::Deleted => ("deleted", None),
+        OrphanChange::Disabled => ("disabled", None),
+        OrphanChange::Kept(reason) => ("kept", Some(reason)),
+    };
     if !context.is_json() {
         output::line(&match reason {
             Some(reason) => format!("{kind} {name}: no longer in the file, but kept; {reason}"),
-            None if options.dry_run => format!("{kind} {name}: would be deleted"),
-            None => format!("{kind} {name}: deleted"),
+            None if options.dry_run => format!("{kind} {name}: would be {change}"),
+            None => format!("{kind} {name}: {change}"),
         })?;
     }
     if reason.is_none() && orphan.kind == ApplyResourceKind::Action {
-        output::print_message(&format!("warning: deleting the action {name} cancels its unsent calls"));
+        output::print_message(&format!("warning: removing the action {name} cancels its unsent calls"));
     }
-    let change = if reason.is_some() { "kept" } else { "deleted" };
     Ok(json!({ "kind": kind, "name": name, "change": change, "reason": reason }))
 }

@@ -5,6 +5,7 @@
 
 use bowline_actions::responses::{ActionSettings, NamedAction, UnadoptedTrigger};
 use bowline_client::Call;
+use bowline_deliveries::mask_secrets;
 use bowline_gateway::responses::QuotaDemand;
 use bowline_terminal::exit::CommandError;
 use bowline_terminal::local::AgentRef;
@@ -73,11 +74,6 @@ pub(super) async fn plan(
     if is_redefined {
         plan.warnings.push("this change cancels the action's unsent calls".to_owned());
     }
-    if changed && data.approval.is_some() && data.secrets.is_none() {
-        let warning = "approvers and proofs will not show the whole request; declare its secrets in `secrets`, or add \
-                       `secrets: {}` if it has none";
-        plan.warnings.push(warning.to_owned());
-    }
     plan.warnings.extend(unadopted.iter().map(unadopted_warning));
     Ok(ResourcePlan { quotas, ..plan })
 }
@@ -92,18 +88,35 @@ fn unadopted_warning(unadopted: &UnadoptedTrigger) -> String {
     )
 }
 
-/// Rejects a credential from the environment in settings that approvers and proofs will show.
+/// Rejects a credential from the environment in settings that are stored and shown unmasked.
 pub(super) fn check_variables(
     resource: &DeclaredResource,
     variables: &ExpandedVariables,
 ) -> Result<(), CommandError> {
     let definition = &resource.definition;
+    let masked = |config: &Value| {
+        let mut config = config.as_object().cloned().unwrap_or_default();
+        mask_secrets(&mut config);
+        Value::Object(config)
+    };
+    let trigger_configs: Vec<Value> = match resource.kind {
+        ApplyResourceKind::Trigger => {
+            items(&definition["actions"]).iter().map(|action| masked(&action["config"])).collect()
+        }
+        ApplyResourceKind::Endpoint => vec![masked(&definition["config"])],
+        _ => Vec::new(),
+    };
+    let (readers, place) = if trigger_configs.is_empty() {
+        ("approvers", "secrets")
+    } else {
+        ("every reader", "config.secrets")
+    };
     let mut values = match resource.kind {
         ApplyResourceKind::Action if !definition["secrets"].is_null() => vec![&definition["config"]],
         ApplyResourceKind::McpServer => {
             MCP_SERVER_SETTINGS.iter().map(|setting| &definition[setting]).collect()
         }
-        _ => Vec::new(),
+        _ => trigger_configs.iter().collect(),
     };
     while let Some(value) = values.pop() {
         match value {
@@ -112,9 +125,11 @@ pub(super) fn check_variables(
             Value::String(text) => {
                 if let Some(name) = variables.credential_in(text) {
                     return Err(CommandError::usage(format!(
-                        "config would disclose the value of {name} to approvers"
+                        "config would disclose the value of {name} to {readers}"
                     ))
-                    .with_hint("declare it in `secrets`, and insert it with `{{ secrets.NAME }}`"));
+                    .with_hint(format!(
+                        "declare it in `{place}`, and insert it with `{{{{ secrets.NAME }}}}`"
+                    )));
                 }
             }
             _ => {}

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bowline_agents::responses::{AgentDetails, Deployment, DeploymentCheck, DeploymentState};
 use bowline_agents::{AgentName, Manifest, Workbench};
 use bowline_client::{Call, answers};
+use bowline_gateway::responses::WriteCheck;
 use bowline_terminal::exit::CommandError;
 use bowline_terminal::response;
 use bowline_ves::Hash;
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::ResourcePlan;
-use super::api::{ApplyApiClient, sleep_before_next_poll};
+use super::api::{ApplyApiClient, json_to_string, sleep_before_next_poll};
 use super::file::{ApplyResourceKind, DeclaredResource, read_module};
 
 /// The maximum number of dry runs. Each waits for compilation until the node's request timeout.
@@ -74,11 +75,14 @@ pub(super) async fn plan(
     let mut plan = ResourcePlan::new(stored, body, &desired, |_| current.clone());
     plan.has_secrets = manifest.masked() != manifest;
     let is_new = plan.stored.is_none();
+    if !plan.needs_check() {
+        return Ok(plan);
+    }
+    let DeploymentCheck { started, quotas, changes_tools } = dry_run(api, &plan.body).await?;
+    plan.accept_check(api, WriteCheck { quotas, changes_settings: changes_tools });
     if !plan.is_needed(api.updates_secrets) {
         return Ok(plan);
     }
-    let DeploymentCheck { started, quotas } = dry_run(api, &plan.body).await?;
-    plan.quotas = quotas;
     #[cfg(feature = "triggers")]
     plan.quotas.extend(
         subscription_quotas(api, &resource.name, [&current["manifest"], &desired["manifest"]]).await?,
@@ -102,6 +106,13 @@ pub(super) async fn plan(
 }
 
 pub(super) async fn write(api: &ApplyApiClient, plan: &ResourcePlan) -> Result<(), CommandError> {
+    if plan.needs_resume {
+        let name = json_to_string(&plan.body["name"]);
+        api.send(Call::post(&["api", "v1", "agents", &name, "resume"], &json!({}))?).await?;
+        if !plan.is_needed(api.updates_secrets) {
+            return Ok(());
+        }
+    }
     let call = Call::post(&["api", "v1", "agents"], &plan.body)?.header("Prefer", "respond-async");
     let mut deployment: Deployment = response::read(&api.send(call).await?)?;
     let id = deployment.deployment_id.to_string();
@@ -142,7 +153,7 @@ async fn subscription_quotas(
     agent: &str,
     manifests: [&Value; 2],
 ) -> Result<Vec<super::QuotaDemand>, CommandError> {
-    use super::api::{items, json_to_string};
+    use super::api::items;
 
     let [current, next] = manifests.map(|manifest| {
         let patterns: Vec<_> = items(&manifest["events"]).iter().map(json_to_string).collect();
@@ -156,11 +167,11 @@ async fn subscription_quotas(
     }
     let path = ["api", "v1", "triggers", "check"];
     if let Some(trigger) = current {
-        quotas = api.check(&path, &trigger).await?;
+        quotas = api.check(&path, &trigger).await?.quotas;
         quotas.iter_mut().for_each(|quota| (quota.required, quota.consumed) = (0, -quota.consumed));
     }
     if let Some(trigger) = next {
-        quotas.extend(api.check(&path, &trigger).await?);
+        quotas.extend(api.check(&path, &trigger).await?.quotas);
     }
     Ok(quotas)
 }

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bowline_client::{ApiError, Call, Client, answers};
-use bowline_gateway::responses::{QuotaDemand, WriteCheck};
+use bowline_gateway::responses::WriteCheck;
 use bowline_terminal::context::CommandContext;
 use bowline_terminal::exit::{CommandError, CommandExitCode};
 use bowline_terminal::organization::default_organization;
@@ -118,9 +118,9 @@ impl ApplyApiClient {
         Ok(response::read::<ApiResponseEnvelope<T>>(&self.send(call).await?)?.data)
     }
 
-    /// Validates a write at a check route, and returns the quotas that it needs.
-    pub(super) async fn check(&self, path: &[&str], body: &Value) -> Result<Vec<QuotaDemand>, ApiError> {
-        Ok(self.request_data::<WriteCheck>(Call::post(path, body)?).await?.quotas)
+    /// Validates a write at a check route.
+    pub(super) async fn check(&self, path: &[&str], body: &Value) -> Result<WriteCheck, ApiError> {
+        self.request_data(Call::post(path, body)?).await
     }
 
     /// Fails unless the key has the `admin` permission. It checks with a dry run of the current settings,

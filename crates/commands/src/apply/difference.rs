@@ -20,7 +20,6 @@ pub(super) struct FieldDifference {
 
 impl FieldDifference {
     /// A change whose values only the node knows.
-    #[cfg(feature = "triggers")]
     pub(super) fn hidden(path: &str) -> Self {
         Self { path: path.to_owned(), before: None, after: None }
     }

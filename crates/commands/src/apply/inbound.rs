@@ -1,6 +1,6 @@
 //! Plans inbound sources.
 //!
-//! The node validates the name, the format and the secret. It never returns a secret, so secrets are not compared.
+//! The node validates the name, the format and the secret, and compares the secret with the stored one.
 
 use bowline_terminal::exit::CommandError;
 use bowline_types::StoreId;

@@ -1,8 +1,7 @@
-//! The node's record of the resources that each file created, and the removal of those that the file no
-//! longer names.
+//! The node's record of the resources that each file created, which shows those that the file no longer names.
 //!
 //! When in doubt, a resource is kept. One that existed before the file was applied, has been replaced since,
-//! or is also named by another file is never pruned.
+//! or is also named by another file is never disabled or pruned.
 
 use std::fs;
 use std::path::Path;
@@ -15,21 +14,12 @@ use uuid::Uuid;
 
 use super::api::{ApplyApiClient, ListedResourceIdentity, json_to_string};
 use super::file::{ApplyResourceKind, DeclaredResource};
+use super::orphans::OrphanedResource;
 
 /// The records of one organization, as seen from one file.
 pub(super) struct AppliedResourceInventory {
     own_record: Option<AppliedFileRecord>,
     other_records: Vec<AppliedFileRecord>,
-}
-
-/// A resource that the file created and no longer names.
-pub(super) struct OrphanedResource {
-    pub(super) kind: ApplyResourceKind,
-    pub(super) name: String,
-    /// The reason why the resource cannot be pruned, if any.
-    pub(super) prune_blocker: Option<&'static str>,
-    /// The name or ID that identifies the resource in API paths.
-    pub(super) key: String,
 }
 
 #[derive(Deserialize)]
@@ -45,6 +35,9 @@ struct InventoryEntry {
     /// The resource's [`fingerprint`]. It is removed when another file names the resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    /// Whether it was disabled because the file no longer named it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    disabled: bool,
 }
 
 /// The name of a file's record: its `id`, or else a hash of this machine's identity and its absolute path.
@@ -112,10 +105,19 @@ impl AppliedResourceInventory {
                     name: entry.name.clone(),
                     prune_blocker: obstacle,
                     key,
+                    is_disabled: entry.disabled,
+                    stored,
                 });
             }
         }
         Ok(orphans)
+    }
+
+    /// Whether a run has disabled this resource because its file no longer named it.
+    pub(super) fn has_disabled(&self, resource: &DeclaredResource) -> bool {
+        let mut entries =
+            self.own_record.iter().chain(&self.other_records).flat_map(|record| &record.resources);
+        entries.any(|entry| entry.disabled && entry.matches(resource.kind, &resource.name))
     }
 
     /// Prevents other files from pruning the resources that this file names.
@@ -132,22 +134,30 @@ impl AppliedResourceInventory {
         Ok(())
     }
 
-    /// Records the resources in `written`, each of which is paired with its previous state. If `remaining` is
-    /// known, all other orphans are removed from the record.
+    /// Records the resources in `written`, each of which is paired with its previous state. Orphans that are not
+    /// in `remaining` are removed from the record.
     pub(super) async fn record(
         &mut self,
         api: &ApplyApiClient,
         file: &[DeclaredResource],
         written: &[(&DeclaredResource, Option<Value>)],
-        remaining: Option<&[OrphanedResource]>,
+        remaining: &[OrphanedResource],
     ) -> Result<(), CommandError> {
+        let is_written = |entry: &InventoryEntry| {
+            written.iter().any(|(resource, _)| entry.matches(resource.kind, &resource.name))
+        };
+        for record in &mut self.other_records {
+            let mut entries = record.resources.clone();
+            entries.iter_mut().for_each(|entry| entry.disabled &= !is_written(entry));
+            record.save(api, entries).await?;
+        }
         let Some(own) = &mut self.own_record else { return Ok(()) };
         let mut entries = own.resources.clone();
-        if let Some(remaining) = remaining {
-            entries.retain(|entry| {
-                entry.is_in(file) || remaining.iter().any(|orphan| entry.matches(orphan.kind, &orphan.name))
-            });
-        }
+        entries.retain_mut(|entry| {
+            let orphan = remaining.iter().find(|orphan| entry.matches(orphan.kind, &orphan.name));
+            entry.disabled = orphan.map_or(entry.disabled && !is_written(entry), |orphan| orphan.is_disabled);
+            orphan.is_some() || entry.is_in(file)
+        });
         for (DeclaredResource { kind, name, .. }, previous) in written {
             let is_own = previous.as_ref().is_none_or(|previous| {
                 entries
@@ -157,53 +167,15 @@ impl AppliedResourceInventory {
             if is_own && let Some(stored) = fetch_stored(api, *kind, name).await? {
                 entries.retain(|entry| !entry.matches(*kind, name));
                 let id = Some(fingerprint(*kind, &stored));
-                entries.push(InventoryEntry { kind: kind.noun().to_owned(), name: name.clone(), id });
+                entries.push(InventoryEntry {
+                    kind: kind.noun().to_owned(),
+                    name: name.clone(),
+                    id,
+                    disabled: false,
+                });
             }
         }
         own.save(api, entries).await
-    }
-}
-
-impl OrphanedResource {
-    /// Creates an orphan for a stored action that can be deleted unconditionally.
-    #[cfg(feature = "triggers")]
-    pub(super) fn action(name: String) -> Self {
-        Self { kind: ApplyResourceKind::Action, key: name.clone(), name, prune_blocker: None }
-    }
-
-    pub(super) async fn delete(&self, api: &ApplyApiClient) -> Result<(), CommandError> {
-        let call = match self.kind {
-            ApplyResourceKind::Workflow => Call::delete(&["approvals", "api", "v1", "workflows", &self.key]),
-            kind => Call::delete(&["api", "v1", &kind.collection(), &self.key])
-                .query("force", (kind == ApplyResourceKind::Agent).then_some(true)),
-        };
-        api.request_text(call)
-            .await
-            .map(drop)
-            .map_err(|error| self.annotate_failure(error.into(), "the file was applied"))
-    }
-
-    /// Fails if the API key is not permitted to delete the resource.
-    pub(super) async fn check_deletion(&self, api: &ApplyApiClient) -> Result<(), CommandError> {
-        if matches!(self.kind, ApplyResourceKind::Endpoint | ApplyResourceKind::Trigger) {
-            // An empty update needs the same permissions as a deletion. A damaged trigger fails validation
-            // with 400, but can still be deleted.
-            return match api
-                .check(&["api", "v1", &self.kind.collection(), &self.key, "check"], &json!({}))
-                .await
-            {
-                Err(error) if error.status() != Some(400) => Err(error.into()),
-                _ => Ok(()),
-            };
-        }
-        Ok(api.require_admin().await?)
-    }
-
-    /// Adds context to a failure: the resource's name and the state that the node is left in.
-    pub(super) fn annotate_failure(&self, failure: CommandError, state: &str) -> CommandError {
-        let cause =
-            format!("cannot delete the {} {}: {}; {state}", self.kind.noun(), self.name, failure.cause);
-        CommandError { cause, ..failure }
     }
 }
 

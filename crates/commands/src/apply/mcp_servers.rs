@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::api::ApplyApiClient;
 use super::file::{ApplyResourceKind, DeclaredResource};
-use super::inventory::OrphanedResource;
+use super::orphans::OrphanedResource;
 use super::variables::ExpandedVariables;
 
 const NOTHING_CHANGED_NOTE: &str = "nothing was changed";

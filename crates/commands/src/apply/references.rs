@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::actions::allows_inline_contract_calls;
 use super::api::{ApplyApiClient, ListedResourceIdentity, items, json_to_string};
 use super::file::{ApplyResourceKind, DeclaredResource};
-use super::inventory::OrphanedResource;
+use super::orphans::OrphanedResource;
 
 pub(super) async fn check(
     api: &ApplyApiClient,
@@ -34,7 +34,7 @@ pub(super) async fn check(
             orphan.kind == kind && (kind.is_same_name(&orphan.name, name) || orphan.key == name)
         }) {
             return Err(CommandError::usage(format!(
-                "it uses the {} {name}, which --prune would delete",
+                "it uses the {} {name}, which this file created and no longer names",
                 kind.noun()
             )));
         }

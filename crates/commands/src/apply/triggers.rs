@@ -1,12 +1,12 @@
 //! Plans and writes triggers and endpoints.
 //!
-//! The node validates both with its trigger dry run, which every release supports, and then checks the write
-//! itself. An update is conditional on the revision that was compared. It keeps the IDs of unchanged
+//! The node validates both with its trigger dry run, and then checks the write and compares its secrets.
+//! An update is conditional on the revision that was compared. It keeps the IDs of unchanged
 //! conditions and actions, so their state and pending deliveries survive.
 
 use bowline_client::{ApiError, Call};
 use bowline_deliveries::mask_secrets;
-use bowline_terminal::exit::CommandError;
+use bowline_terminal::exit::{CommandError, CommandExitCode};
 use bowline_terminal::response;
 use bowline_triggers::responses::{DryRunResult, EndpointView, TriggerResponse, TriggerView};
 use bowline_triggers::{EndpointInput, TriggerInput};
@@ -73,7 +73,7 @@ pub(super) async fn plan_trigger(
     let mut body = without_ids(&json!(input));
     let mut desired = body.clone();
     resolve_endpoints(api, &mut desired).await?;
-    let warnings = validate(api, &desired).await?;
+    let unmasked = desired.clone();
     let mut has_secrets = false;
     for config in
         objects(&mut desired, "actions").filter_map(|action| action.get_mut("config")?.as_object_mut())
@@ -100,31 +100,35 @@ pub(super) async fn plan_trigger(
         }
     }
     let stored = stored.map(|stored| stored.document);
-    validate_write(
-        api,
-        ApplyResourceKind::Trigger,
-        ResourcePlan { has_secrets, warnings, ..ResourcePlan::new(stored, body, &desired, without_ids) },
-    )
-    .await
+    let mut plan = ResourcePlan { has_secrets, ..ResourcePlan::new(stored, body, &desired, without_ids) };
+    // A stored trigger stays valid even if a new one with the same definition would be rejected.
+    plan.warnings = match validate(api, &unmasked).await {
+        Err(failure) if failure.exit == CommandExitCode::Usage && !plan.is_needed(false) => {
+            vec![failure.cause]
+        }
+        validated => validated?,
+    };
+    validate_write(api, ApplyResourceKind::Trigger, plan).await
 }
 
-/// Has the node validate the creation or update, if one is needed.
+/// Has the node validate the creation or update, if one may be needed.
 async fn validate_write(
     api: &ApplyApiClient,
     kind: ApplyResourceKind,
     mut plan: ResourcePlan,
 ) -> Result<ResourcePlan, CommandError> {
-    if plan.is_needed(api.updates_secrets) {
+    if plan.needs_check() {
         let mut body = plan.body.clone();
         let collection = kind.collection();
         resolve_endpoints(api, &mut body).await?;
-        plan.quotas = match &plan.stored {
+        let check = match &plan.stored {
             Some(stored) => {
                 let (id, _) = id_and_revision(kind, stored)?;
                 api.check(&["api", "v1", &collection, &id.to_string(), "check"], &body).await?
             }
             None => api.check(&["api", "v1", &collection, "check"], &body).await?,
         };
+        plan.accept_check(api, check);
     }
     Ok(plan)
 }

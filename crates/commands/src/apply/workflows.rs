@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::api::{ApplyApiClient, ListedResourceIdentity, sleep_before_next_poll};
 use super::file::{ApplyResourceKind, DeclaredResource};
-use super::inventory::OrphanedResource;
+use super::orphans::OrphanedResource;
 use super::{ApprovalRule, ResourcePlan};
 
 /// The members of a published workflow that are not part of its definition.
@@ -34,7 +34,7 @@ pub(super) async fn plan(
     file: &[DeclaredResource],
     pruned: &[&OrphanedResource],
 ) -> Result<ResourcePlan, CommandError> {
-    let definition: Definition = resource.parse()?;
+    let mut definition = resource.parse::<Definition>()?.with_parsed_roles();
     let verdict = validate(api, &resource.definition).await?;
     if !verdict.is_valid {
         let problems: Vec<_> = verdict.problems.iter().map(format_problem).collect();
@@ -46,6 +46,9 @@ pub(super) async fn plan(
         .find::<ListedResourceIdentity>(ApplyResourceKind::Workflow, &resource.name)
         .await?
         .map(|stored| stored.document);
+    // The default applies to the next version that is published, and is no reason to publish one.
+    let stored_choice = stored.as_ref().and_then(|stored| stored["distinctApprovers"].as_bool());
+    definition.distinct_approvers = definition.distinct_approvers.or(stored_choice);
     let plan =
         ResourcePlan::new(stored, resource.definition.clone(), &normalize_definition(definition), |stored| {
             let template = template_of(stored);
