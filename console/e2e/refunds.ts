@@ -38,6 +38,7 @@ export async function setUpRefunds({ ask, append, stream }: Node) {
   const { token } = (await ask(`${APPROVALS}/auth/login`, { ...credentials, organizationId: stream.tenant_id })).data;
   const action = {
     action_type: "rest",
+    secrets: {},
     config: { url: `${server.url}/refunds` },
     approval: { workflow: "Refund", when: { field: "amount", op: "gt", value: 100 } },
     callers: ["trigger:refund returns", "client:*"],

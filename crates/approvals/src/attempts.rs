@@ -87,7 +87,11 @@ impl SignInRateLimiter {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table.sweep(now);
         let counters = self.keys(name, address).map(|key| (key, table.get(key, now)));
-        check(&counters, max, now)?;
+        let [name_at_address, of_name, ..] = counters;
+        // All clients of a published container port or of an unnamed proxy share a private address. One of them must not
+        // lock out an account that nobody has guessed at.
+        let is_spared = is_private(address) && of_name.1.count == 0;
+        check(if is_spared { std::slice::from_ref(&name_at_address) } else { &counters }, max, now)?;
         for (key, counter) in counters {
             table.set(key, SignInAttemptCounter { count: counter.count + 1, ..counter });
         }
@@ -138,6 +142,13 @@ impl SignInCounterTable {
             self.overflow.retain(|_, counter| counter.ends_at > now);
             self.swept_at = Some(now);
         }
+    }
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_private() || address.is_loopback(),
+        IpAddr::V6(address) => address.is_unique_local() || address.is_loopback(),
     }
 }
 

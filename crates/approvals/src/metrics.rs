@@ -34,7 +34,7 @@ const CASPER_COUNTERS: [(&str, &str); 7] = [
 ];
 
 /// The types of events that are counted.
-const COUNTED_EVENT_TYPES: [&str; 30] = [
+const COUNTED_EVENT_TYPES: [&str; 31] = [
     "approval.started",
     "approval.transition",
     "approval.withdrawn",
@@ -47,6 +47,7 @@ const COUNTED_EVENT_TYPES: [&str; 30] = [
     "approval.escalated",
     "approval.reassigned",
     "approval.rerouted",
+    "approval.vote_voided",
     "approval.terminated",
     "approval.approved",
     "approval.rejected",

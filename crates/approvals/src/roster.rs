@@ -185,15 +185,12 @@ fn parse_row(number: usize, cells: [Option<&str>; COLUMNS.len()]) -> RosterRow {
     let [login, name, first_name, last_name, email, roles, department, manager] = cells;
     let value = |cell: &str| (!cell.is_empty()).then(|| cell.to_owned());
     let full_name = format!("{} {}", first_name.unwrap_or_default(), last_name.unwrap_or_default());
-    let role = |role: &str| role.split_whitespace().collect::<Vec<_>>().join("_").to_uppercase();
     RosterRow {
         number,
         login: normalized(login.unwrap_or_default()),
         name: name.and_then(value).or_else(|| value(full_name.trim())),
         email: email.map(value),
-        roles: roles.map(|cell| {
-            cell.split([',', ';', '|', '\n']).map(role).filter(|role| !role.is_empty()).collect()
-        }),
+        roles: roles.map(|cell| crate::definition::parse_roles([cell])),
         department: department.map(value),
         manager: manager.map(value),
         is_active: None,

@@ -12,7 +12,7 @@ use bowline_deliveries::{DeliveryHandles, JobOwnerProvider};
 use bowline_http::{AccessConfig, AccessControl, IpNetworkList};
 use bowline_projection::{LeaderElection, Projector, ProjectorSettings};
 use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait};
-use bowline_store::continuity::CarryOverTable;
+use bowline_store::continuity::RestoreRule;
 use bowline_store::sealed_columns::SealedColumn;
 use bowline_store::{EncodedColumn, Migration, StoreError, StoreSnapshot, is_json};
 use bowline_subsystem::{
@@ -36,8 +36,8 @@ use crate::explain::ApprovalExplainer;
 use crate::listener::{ApprovalsListener, PROBE_PATHS, gateway_router, router};
 use crate::messages::NotificationJobOwnerLookup;
 use crate::service::{
-    ApprovalDeadlineTask, ApprovalProjectionTask, ApprovalService, CARRIED_TABLES, CasperRegistrationTask,
-    NotificationTask, PeopleRestoreHandler, StartApprovalAction,
+    ApprovalDeadlineTask, ApprovalProjectionTask, ApprovalRestoreHandler, ApprovalService, CARRIED_TABLES,
+    CasperRegistrationTask, NotificationTask, StartApprovalAction,
 };
 use crate::{
     ApprovalsProjection, Config, DocumentArchive, DocumentArchiveOpener, FOLLOWER, metrics, secrets, tables,
@@ -179,8 +179,18 @@ impl Subsystem for ApprovalsSubsystem {
         tables::MIGRATIONS.migrations
     }
 
-    fn carried_tables(&self) -> &'static [CarryOverTable] {
-        CARRIED_TABLES
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[
+            RestoreRule::Carried(&["approval_people", "approval_entries"], CARRIED_TABLES),
+            RestoreRule::Emptied(&["approval_sessions"]),
+            RestoreRule::Rewound(&[
+                "approval_places",
+                "approval_documents",
+                "approval_senders",
+                "approval_news",
+                "approval_digests",
+            ]),
+        ]
     }
 
     fn key_files(&self) -> &'static [&'static str] {
@@ -266,7 +276,7 @@ impl Subsystem for ApprovalsSubsystem {
             archive: self.archive().map_err(|error| error.to_string()),
         }));
         let carry_over = |service| {
-            Some(Arc::new(PeopleRestoreHandler { engine: dependencies.line.store.engine(), service }) as _)
+            Some(Arc::new(ApprovalRestoreHandler { engine: dependencies.line.store.engine(), service }) as _)
         };
         if self.node_settings.is_maintenance && is_enabled {
             let service = ApprovalService::new(

@@ -47,9 +47,6 @@ use crate::checkpoints::CheckpointArgs;
 /// The common prefix of API paths.
 const API_PREFIX: [&str; 2] = ["api", "v1"];
 
-/// The conventional `approvals.address`.
-const SEPARATE_LISTENER_URL: &str = "http://127.0.0.1:3001";
-
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -61,7 +58,7 @@ pub(crate) struct Options {
 // The approvals API address and the organization.
 #[derive(Debug, Args)]
 struct ApprovalsConnectionArgs {
-    /// The approvals API address [default: /approvals below --url if the node serves it, or else http://127.0.0.1:3001]
+    /// The approvals API address [default: /approvals below --url]
     #[arg(long, global = true, env = "BOWLINE_APPROVALS_URL", value_name = "URL")]
     #[arg(value_parser = parse_url)]
     approvals_url: Option<Url>,
@@ -238,7 +235,7 @@ fn with_advice(mut failure: CommandError) -> CommandError {
 async fn dispatch(context: &CommandContext, options: Options) -> CommandResult {
     let Options { mut listener, command } = options;
     if !matches!(command, Command::Key { .. }) {
-        listener.prefer_main_address(context, &command).await?;
+        listener.select_organization(context, &command).await?;
     }
     program::set_running(ProgramOptionNames {
         url: "--approvals-url or BOWLINE_APPROVALS_URL",
@@ -311,21 +308,30 @@ async fn dispatch(context: &CommandContext, options: Options) -> CommandResult {
     }
 }
 
+fn main_address(context: &CommandContext) -> Result<Url, CommandError> {
+    parse_url(&format!("{}/approvals", context.server())).map_err(CommandError::usage)
+}
+
 impl ApprovalsConnectionArgs {
-    /// Uses the main address if it serves approvals. In that case, also selects the saved organization if the
-    /// API key requires one.
-    async fn prefer_main_address(
+    /// On the main address, selects the saved organization if the API key requires one.
+    async fn select_organization(
         &mut self,
         context: &CommandContext,
         command: &Command,
     ) -> Result<(), CommandError> {
-        let url = parse_url(&format!("{}/approvals", context.server())).map_err(CommandError::usage)?;
+        let url = main_address(context)?;
         if self.approvals_url.as_ref().is_some_and(|chosen| *chosen != url) {
             return Ok(());
         }
         let response = context.client_at(&url)?.answer(&self.get(&["auth", "me"])).await;
-        let Ok((status @ (200 | 400 | 401 | 403 | 429 | 503), _)) = response else { return Ok(()) };
-        self.approvals_url = Some(url);
+        // The command's own request reports a node that is down.
+        let Ok((status, _)) = response else { return Ok(()) };
+        if status == 404 {
+            return Err(CommandError::usage(format!("{} does not serve approvals", context.server()))
+                .with_hint(
+                    "set approvals.enabled on the node, or pass another address with --approvals-url",
+                ));
+        }
         // Signing in does not use the API key, and has its own default organization.
         let uses_key = !matches!(command, Command::SignIn { .. });
         if status == 400 && uses_key && self.organization.is_none() {
@@ -338,7 +344,7 @@ impl ApprovalsConnectionArgs {
     fn client(&self, context: &CommandContext) -> Result<Client, CommandError> {
         match &self.approvals_url {
             Some(url) => context.client_at(url),
-            None => context.client_at(&parse_url(SEPARATE_LISTENER_URL).map_err(CommandError::usage)?),
+            None => context.client_at(&main_address(context)?),
         }
     }
 

@@ -179,9 +179,10 @@ pub struct Definition {
     /// Whether every decision must state the version of the request that the approver reviewed.
     #[serde(default, alias = "require_version", skip_serializing_if = "is_not")]
     pub require_version: bool,
-    /// Whether a person who approved one tier is excluded from approving a later one.
-    #[serde(default, alias = "distinct_approvers", skip_serializing_if = "is_not")]
-    pub distinct_approvers: bool,
+    /// Whether a person who approved one tier is excluded from approving a later one. It is true if a submitted workflow
+    /// omits it, and false if a stored one does.
+    #[serde(default, alias = "distinct_approvers", skip_serializing_if = "is_not_set")]
+    pub distinct_approvers: Option<bool>,
     /// Whether every decision must be signed with a passkey.
     #[serde(default, alias = "require_passkey", skip_serializing_if = "is_not")]
     pub require_passkey: bool,
@@ -226,6 +227,28 @@ pub fn problem_of_name(name: &str) -> Option<String> {
         .then(|| format!("must have 1 to {NAME_CHARS_MAX} characters, without control characters"))
 }
 
+#[allow(clippy::ref_option, clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_not_set(flag: &Option<bool>) -> bool {
+    *flag != Some(true)
+}
+
+/// Parses roles as people type them. Commas, semicolons, `|` and line breaks separate roles, and spaces do not:
+/// `Office admin` is the one role `OFFICE_ADMIN`.
+pub fn parse_roles(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Roles {
+    let mut roles = Roles::new();
+    for text in texts {
+        let names = text
+            .as_ref()
+            .split([',', ';', '|', '\n'])
+            .map(|name| name.split_whitespace().collect::<Vec<_>>());
+        // Only ASCII, because the upper case of `ı` is `I`.
+        roles.extend(
+            names.filter(|words| !words.is_empty()).map(|words| words.join("_").to_ascii_uppercase()),
+        );
+    }
+    roles
+}
+
 /// Returns whether `role` is a valid role name: 1 to 32 upper-case letters, digits and underscores.
 pub fn is_role(role: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
@@ -233,6 +256,32 @@ pub fn is_role(role: &str) -> bool {
 }
 
 impl Definition {
+    /// Whether a person who approved one tier is excluded from approving a later one.
+    pub fn has_distinct_approvers(&self) -> bool {
+        self.distinct_approvers == Some(true)
+    }
+
+    /// Converts a submitted workflow to its stored form, with the defaults of new workflows.
+    #[must_use]
+    pub fn into_stored(self) -> Self {
+        let distinct_approvers = self.distinct_approvers.or(Some(true)).filter(|is_set| *is_set);
+        Self { distinct_approvers, ..self }.with_parsed_roles()
+    }
+
+    /// Parses the roles of a submitted definition with [`parse_roles`]. A stored one MUST stay as it was signed.
+    #[must_use]
+    pub fn with_parsed_roles(mut self) -> Self {
+        for roles in
+            self.transitions.iter_mut().map(|rule| &mut rule.required_roles).chain([&mut self.document_roles])
+        {
+            // Blank names stay, to be rejected, because a step without roles is open to more people.
+            if roles.iter().all(|text| !parse_roles([text]).is_empty()) {
+                *roles = parse_roles(&*roles);
+            }
+        }
+        self
+    }
+
     /// Returns the SHA-256 of the definition's canonical JSON, which every event of an approval references.
     pub fn hash(&self) -> Hash {
         thread_local! {
@@ -265,7 +314,7 @@ impl Definition {
     pub fn uses_extensions(&self) -> bool {
         let mut edges = BTreeSet::new();
         self.require_version
-            || self.distinct_approvers
+            || self.has_distinct_approvers()
             || self.require_passkey
             || self.explicit_outcomes
             || !self.fields.is_empty()

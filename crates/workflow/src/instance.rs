@@ -357,7 +357,8 @@ impl Instance {
                 require(is_admin, Objection::RestrictedTo("an administrator"))?;
                 require(self.has_valid_seats(&record.action), Objection::WrongState)
             }
-            Action::Reroute { .. } => {
+            Action::VoidVote { person } if self.vote_of(person.id).is_none() => Err(Objection::NoVote),
+            Action::Reroute { .. } | Action::VoidVote { .. } => {
                 let is_node = record.actor.id == NODE_AGENT && record.actor.method == Method::Node;
                 require(is_node, Objection::RestrictedTo("the node"))
             }
@@ -415,6 +416,7 @@ impl Instance {
                 }
             }
             Action::Reassign { approvers, rules, .. } => self.reassign(approvers, rules.as_ref()),
+            Action::VoidVote { person } => self.votes.retain(|vote| !vote.people.contains(&person.id)),
             Action::Reroute { affiliation } => self.reroute(affiliation.clone()),
             Action::Cancel { .. } => self.cancel(position),
             Action::Resubmit { data } => {

@@ -199,6 +199,11 @@ pub enum Action {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rules: Option<BTreeSet<usize>>,
     },
+    /// The node removed the open vote of a person who has been deactivated.
+    VoidVote {
+        /// The person.
+        person: Named,
+    },
     /// The node recorded that the requester's manager or department has changed.
     Reroute {
         /// The current manager and department.
@@ -240,6 +245,7 @@ impl Action {
             Self::Change { .. } => "approval.changed",
             Self::Resubmit { .. } => "approval.resubmitted",
             Self::Reassign { .. } => "approval.reassigned",
+            Self::VoidVote { .. } => "approval.vote_voided",
             Self::Reroute { .. } => "approval.rerouted",
             Self::Cancel { .. } => "approval.terminated",
             Self::Breach => "approval.breached",
@@ -274,6 +280,7 @@ impl Action {
                 let seats: String = seats.map(|rule| format!(", under {}", rule.description())).collect();
                 format!("reassigned it to {}{seats}: {reason}", names.join(", "))
             }
+            Self::VoidVote { person } => format!("voided the vote of {}, who was deactivated", person.name),
             Self::Reroute { .. } => "routed it to the requester's current manager and department".to_owned(),
             Self::Cancel { reason } => format!("cancelled it as an administrator: {reason}"),
             Self::Breach => "found the time for this state over".to_owned(),

@@ -18,16 +18,23 @@ interface Props {
   who: Actor;
   found: Approval;
   onEdited: (response: { data: Approval }) => Promise<void>;
+  /** The name of the file that is being uploaded. */
+  uploading?: string;
+  onUploading: (name?: string) => void;
 }
 
-export function Documents({ who, found: { id, documents, permissions }, onEdited }: Props) {
+export function Documents({ who, found: { id, documents, permissions }, onEdited, uploading, onUploading }: Props) {
   const [error, setError] = useState<unknown>(undefined);
   const entries = Object.entries(documents);
   const add = (file?: File): void => {
     setError(undefined);
-    if (file) post("approvals/workflow-instances/{id}/documents", { id, name: file.name }, file, who).then(onEdited, setError);
+    if (!file) return;
+    onUploading(file.name);
+    void post("approvals/workflow-instances/{id}/documents", { id, name: file.name }, file, who)
+      .then(onEdited, setError)
+      .finally(() => onUploading(undefined));
   };
-  if (entries.length === 0 && !permissions.attach) return null;
+  if (entries.length === 0 && !permissions.attach && error === undefined) return null;
   return (
     <>
       <h2>Documents</h2>
@@ -47,9 +54,14 @@ export function Documents({ who, found: { id, documents, permissions }, onEdited
         <form class="fields">
           <label>
             <span>Add a document or replace one with the same name. This resets existing votes.</span>
-            <input type="file" onChange={(event) => add(event.currentTarget.files?.[0])} />
+            <input type="file" disabled={uploading !== undefined} onChange={(event) => add(event.currentTarget.files?.[0])} />
           </label>
         </form>
+      )}
+      {uploading !== undefined && (
+        <p class="notice" role="status">
+          Uploading <bdi>{uploading}</bdi>…
+        </p>
       )}
       {error !== undefined && <Problem error={error} />}
     </>

@@ -119,6 +119,9 @@ function Preview({ who, name, bytes, invite, report }: PreviewProps) {
           [`To update (${count(report.updated.length)})`]: loginsOf(report.updated),
           "To become administrators": report.promoted.length > 0 && loginsOf(report.promoted),
           "To deactivate": report.deactivated.length > 0 && loginsOf(report.deactivated),
+          "To reactivate": report.reactivated.length > 0 && loginsOf(report.reactivated),
+          "Roles to remove": rolesByLogin(report.removedRoles),
+          "Roles to add": rolesByLogin(report.addedRoles),
           "To invite": report.invited.length > 0 && loginsOf(report.invited),
           Unchanged: count(report.unchanged),
           "Ignored columns": report.ignoredColumns.join(", "),
@@ -131,4 +134,9 @@ function Preview({ who, name, bytes, invite, report }: PreviewProps) {
       )}
     </>
   );
+}
+
+function rolesByLogin(people: Record<string, string[]>) {
+  const lines = Object.entries(people).map(([login, roles]) => `${login} (${roles.join(", ")})`);
+  return lines.length > 0 && loginsOf(lines);
 }

@@ -103,10 +103,7 @@ export function actorName({ actor, onBehalfOf }: ApprovalSchema["TrailLine"]): s
   return onBehalfOf ? `${actor} for ${onBehalfOf}` : actor;
 }
 
-/** The roles in a text that separates them by commas or spaces. */
+/** The roles as they were typed. The node splits and normalizes them. */
 export function rolesOf(text = ""): string[] {
-  return text
-    .toUpperCase()
-    .split(/[\s,]+/)
-    .filter((role) => role !== "");
+  return text.trim() === "" ? [] : [text];
 }

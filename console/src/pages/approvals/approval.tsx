@@ -58,6 +58,10 @@ export const approval = actorPage({
     const [taken, setTaken] = useState<ApprovalSchema["AllowedTransition"] | undefined>(undefined);
     const decision = trail.findLast((line) => ENDING_EVENTS.includes(line.eventType));
     const [reviewed, setReviewed] = useState(found);
+    const [uploading, setUploading] = useState<string | undefined>(undefined);
+    // A step that overtook the upload would leave the request without its document.
+    const saveAll = () =>
+      uploading === undefined ? saveEdits() : Promise.reject(new Error(`Wait until ${uploading} has been uploaded.`));
     const needsReview = hasChanged(reviewed, found);
     const onEdited: Editing["onEdited"] = ({ data }) => {
       // A later version includes a step of another person.
@@ -131,14 +135,14 @@ export const approval = actorPage({
           <StoryLink id={found.id} tenant={who.organization} />
           <CardData card={found.card} />
           {found.permissions.edit && editor}
-          <Documents who={who} found={found} onEdited={onEdited} />
+          <Documents who={who} found={found} onEdited={onEdited} uploading={uploading} onUploading={setUploading} />
           {needsReview && <ContentChanges reviewed={reviewed} current={found} onReviewed={() => setReviewed(found)} />}
           <Decisions
             who={who}
             found={found}
             needsReview={needsReview}
             hasPasskey={ownPasskeys !== undefined && activePasskeys(ownPasskeys).length > 0}
-            saveEdits={saveEdits}
+            saveEdits={saveAll}
             onTaken={setTaken}
           />
           {found.permissions.reassign && (

@@ -25,6 +25,7 @@ const SIMPLEST: Definition = {
   slaDays: 7,
   escalationDays: 14,
   onChain: false,
+  distinctApprovers: true,
   states: [
     { id: 0, name: "Draft", isInitial: true },
     { id: 1, name: "Pending" },

@@ -7,8 +7,8 @@ import { page, reload } from "../../frame/page";
 import { count, momentOf, shell } from "../../ui/format";
 import { Action, confirmed, DIGITS, Field, Form, Select, UUID, type Values } from "../../ui/forms";
 import { Commas, Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, State, Time } from "../../ui/values";
-import { TenantChoice, tenantsFor, tenantsIfAny } from "../tenant";
+import { CommandLine, Copyable, Empty, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { TenantChoice, tenantsIfAny } from "../tenant";
 
 const PAGE = 50;
 const RIGHTS = [
@@ -121,18 +121,24 @@ async function revoke({ key_prefix, tenant_id }: Schema["ApiKey"]) {
   await reload();
 }
 
+/** The tenant of an action that concerns no organization. */
+const WHOLE_NODE = "00000000-0000-0000-0000-000000000000";
+
 export const audit = page({
   title: "Audit log",
   async load(visit) {
-    const tenants = await tenantsFor(visit);
-    const query = { tenant_id: tenants.tenant_id, cursor: visit.parameters.cursor, limit: PAGE };
-    return { tenants, query, list: await get("audit-log", query, visit) };
+    const query = { tenant_id: visit.parameters.tenant_id, cursor: visit.parameters.cursor, limit: PAGE };
+    return { query, list: await get("audit-log", query, visit) };
   },
-  View: ({ data: { tenants, query, list } }) => (
+  View: ({ data: { query, list } }) => (
     <>
       <Heading text="Audit log" />
       <p>Changes made through the API, and who made them.</p>
-      <TenantChoice tenants={tenants} />
+      {query.tenant_id && (
+        <p>
+          Only tenant <Id of={query.tenant_id} />. <Link to="audit">Show all actions</Link>
+        </p>
+      )}
       <Table
         caption="Actions, newest first"
         rows={list.data}
@@ -142,10 +148,18 @@ export const audit = page({
           By: (one) => one.actor,
           Action: (one) => one.action,
           Subject: (one) => <Id of={one.subject} length={36} />,
+          Tenant: ({ tenant_id }) =>
+            tenant_id === WHOLE_NODE ? (
+              "The whole node"
+            ) : (
+              <Link to="audit" with={{ tenant_id }}>
+                {tenant_id.slice(0, 8)}
+              </Link>
+            ),
         }}
       />
       <Pages to="audit" parameters={{ tenant_id: query.tenant_id, cursor: query.cursor }} next={list.next} />
-      <CommandLine command={shell`bowline audit-log --tenant ${query.tenant_id}`} url={address("audit-log", query)} />
+      <CommandLine command={query.tenant_id ? shell`bowline audit-log --tenant ${query.tenant_id}` : shell`bowline audit-log`} url={address("audit-log", query)} />
     </>
   ),
 });

@@ -31,7 +31,8 @@ const STEP_ERRORS: [(&str, &str); 5] = [
     (
         "409",
         "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `VERSION_CONFLICT`: it has changed; `BUSY`: retry; \
-         `WORKFLOW_NOT_PUBLISHED`: the workflow was replaced or retired; `REQUESTER_DEACTIVATED`; `CAUSE_RETRACTED`",
+         `WORKFLOW_NOT_PUBLISHED`: the workflow was replaced or retired; `REQUESTER_DEACTIVATED`; `CAUSE_RETRACTED`; \
+         `ENDED_BEFORE_RESTORE`",
     ),
     (
         "428",

@@ -23,6 +23,7 @@ use super::response::{ApprovalApiResult, SuccessResponse, success_response};
 use super::{NoQueryParamsMarker, validate_search_text};
 use crate::api_error::ApprovalApiError;
 use crate::caller::Caller;
+use crate::definition::parse_roles;
 use crate::messages::NotificationPreferences;
 use crate::people::{AffiliationChange, Delegate, NewPerson, Person, PersonChange, deserialize_nullable};
 use crate::record::Roles;
@@ -168,7 +169,7 @@ struct NewPersonBody {
     login: String,
     /// The display name.
     name: String,
-    /// The roles.
+    /// The roles. `Office admin, finance` is read as `OFFICE_ADMIN` and `FINANCE`.
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     roles: Roles,
@@ -314,7 +315,7 @@ async fn add(
     let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
     let NewPersonBody { login, name, roles, password, public_key, manager_id, department, email } = new;
-    let new = NewPerson { login, name, roles, password, public_key };
+    let new = NewPerson { login, name, roles: parse_roles(roles), password, public_key };
     let affiliation = AffiliationChange {
         manager_id: manager_id.map(Some),
         department: department.map(Some),
@@ -341,7 +342,7 @@ async fn change(
     let _permit = access.acquire_work_permit(LongWorkKind::Computes, caller.tenant_id).await?;
     caller.require_admin()?;
     let PersonChangeBody { name, roles, is_active, password, manager_id, department, email, version } = new;
-    let new = PersonChange { name, roles, is_active, password };
+    let new = PersonChange { name, roles: roles.map(parse_roles), is_active, password };
     service
         .change_affiliated_person(
             &caller,

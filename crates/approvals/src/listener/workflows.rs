@@ -141,7 +141,7 @@ impl From<Workflow> for WorkflowResponse {
             recording: None,
             fields: definition.fields,
             require_version: definition.require_version,
-            distinct_approvers: definition.distinct_approvers,
+            distinct_approvers: definition.distinct_approvers == Some(true),
             require_passkey: definition.require_passkey,
             document_roles: definition.document_roles,
             warnings: Vec::new(),
@@ -438,6 +438,10 @@ async fn change(
         definition[known.unwrap_or(name)] = value;
     }
     let definition = Definition::deserialize(definition)
+        .map(|patched| {
+            Definition { distinct_approvers: patched.distinct_approvers.or(Some(false)), ..patched }
+                .into_stored()
+        })
         .map_err(|error| ApprovalApiError::invalid_field("workflow", error.to_string()))?;
     publish_after(&service, &caller, Some(before), definition).await
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use uuid::{Uuid, Version};
 
 use self::limits::action_problems;
+use super::refusals::refusal_of;
 use super::{
     AppendedApprovalEvent, ApprovalService, HISTORY_BYTES_MAX, UnsignedApprovalEvent, WRITE_ATTEMPTS_MAX,
     serialize_payload, write_contention_error,
@@ -95,7 +96,7 @@ impl ApprovalService {
             let statement = unsigned_event(id, &record);
             self.admit_step(caller, &instance, &record, statement.payload.len()).await?;
             if let Some(written) = self.sign_and_append(caller, EventId::random(), statement).await? {
-                return apply_appended_event(caller, instance, &record, &written);
+                return self.apply_appended_event(caller, instance, &record, &written).await;
             }
             instance = self.instance_at_version(caller, id, version).await?;
         }
@@ -183,7 +184,7 @@ impl ApprovalService {
         verdict.map_err(|objection| caller.objection_error(&objection, &instance))?;
         self.admit_step(caller, &instance, &record, envelope.payload.text().len()).await?;
         match self.append(envelope).await? {
-            Some(written) => apply_appended_event(caller, instance, &record, &written),
+            Some(written) => self.apply_appended_event(caller, instance, &record, &written).await,
             None => {
                 let now = self.instance(caller, id).await?;
                 Err(caller.objection_error(&Objection::Stale, &now))
@@ -208,6 +209,10 @@ impl ApprovalService {
                 let message = format!("the request can only be rejected or cancelled: {reason}");
                 return Err(ApprovalApiError::new(409, "CAUSE_RETRACTED", message));
             }
+            if !closes && let Some(reason) = self.lost_refusal(caller.tenant_id, instance).await? {
+                let message = format!("the request can only be rejected or cancelled: {reason}");
+                return Err(ApprovalApiError::new(409, "ENDED_BEFORE_RESTORE", message));
+            }
         }
         if let Action::Assign { person, name } = &record.action
             && customer::strip_customer_suffix(name).is_some()
@@ -225,6 +230,25 @@ impl ApprovalService {
             return Err(caller.objection_error(&Objection::Stale, instance));
         }
         Ok(())
+    }
+
+    /// Applies an event that has just been written, and returns the updated approval.
+    pub(super) async fn apply_appended_event(
+        &self,
+        caller: &Caller,
+        mut instance: Instance,
+        record: &Record,
+        written: &AppendedApprovalEvent,
+    ) -> Result<Instance, ApprovalApiError> {
+        metrics::count_event(record.action.event_type());
+        let refusal_before = refusal_of(&instance);
+        if let Err(objection) = instance.take(record, event_position(record, written)) {
+            return Err(caller.objection_error(&objection, &instance));
+        }
+        if refusal_of(&instance) != refusal_before {
+            self.record_refusal(caller.tenant_id, &instance).await;
+        }
+        Ok(instance)
     }
 
     /// Writes one of the node's own actions, with `who` as the actor. Returns `false` if a concurrent event came first.
@@ -426,18 +450,4 @@ pub(super) fn instance_from_start_event(
     metrics::count_event(record.action.event_type());
     Instance::begin(id, record, event_position(record, written))
         .map_err(|objection| ApprovalApiError::new(500, "INTERNAL_ERROR", objection.to_string()))
-}
-
-/// Applies an event that has just been written, and returns the updated approval.
-pub(super) fn apply_appended_event(
-    caller: &Caller,
-    mut instance: Instance,
-    record: &Record,
-    written: &AppendedApprovalEvent,
-) -> Result<Instance, ApprovalApiError> {
-    metrics::count_event(record.action.event_type());
-    match instance.take(record, event_position(record, written)) {
-        Ok(()) => Ok(instance),
-        Err(objection) => Err(caller.objection_error(&objection, &instance)),
-    }
 }

@@ -19,6 +19,18 @@ const UNCHECKED_CALL_WARNING: &str =
     "The call could not be checked for warnings, such as a revoked key of its caller.";
 
 impl ApprovalService {
+    /// Returns the reason if this open request can only be rejected or cancelled.
+    pub(super) async fn closing_reason(
+        &self,
+        tenant_id: TenantId,
+        instance: &Instance,
+    ) -> Result<Option<String>, StoreError> {
+        match self.lost_refusal(tenant_id, instance).await? {
+            None => self.retraction_reason(tenant_id, instance).await,
+            reason => Ok(reason),
+        }
+    }
+
     /// Returns the reason if this open request was started by a native action whose cause a chain reorg has retracted.
     pub(super) async fn retraction_reason(
         &self,
@@ -69,7 +81,7 @@ impl ApprovalService {
         if instance.outcome().is_some() {
             return Ok(None);
         }
-        if let Some(reason) = self.retraction_reason(tenant_id, instance).await? {
+        if let Some(reason) = self.closing_reason(tenant_id, instance).await? {
             return Ok(Some(reason));
         }
         let mut people: Vec<Person> = Vec::new();

@@ -1,15 +1,16 @@
-//! Preserves the restrictions on people across a restore, and ends their sessions and invitations.
+//! Preserves rejections and the restrictions on people across a restore, and ends sessions and invitations.
 //!
 //! A person keeps only the access that both the restored and the later state allow. A replaced password or
 //! login stays replaced, and the later passkeys apply.
 
 use bowline_runtime::async_trait;
-use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
+use bowline_store::continuity::{CarryOverTable, ContinuityEntry, LastingChange};
 use bowline_store::{Engine, StoreError};
 use bowline_subsystem::CarryOverHandler;
 use bowline_types::{AgentId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::refusals::REFUSALS;
 use super::{ApprovalService, serialize_payload};
 use crate::passkeys::PersonPasskeys;
 use crate::people::{Delegate, Person, login_spellings};
@@ -19,7 +20,9 @@ use crate::tables::messages::RECIPIENTS_EPOCH;
 use crate::tables::people::PersonRow;
 use crate::tables::{self, parse};
 
-pub(crate) const CARRIED_TABLES: &[CarryOverTable] = &[CarryOverTable {
+pub(crate) const CARRIED_TABLES: &[CarryOverTable] = &[PEOPLE, REFUSALS];
+
+const PEOPLE: CarryOverTable = CarryOverTable {
     kind: "person",
     since_version: 40,
     change_kind: RECIPIENTS_EPOCH,
@@ -31,7 +34,7 @@ pub(crate) const CARRIED_TABLES: &[CarryOverTable] = &[CarryOverTable {
         let version = access.changed_at.map_or(ContinuityEntry::UNVERSIONED, Timestamp::micros);
         Ok(ContinuityEntry::new(format!("{tenant_id}/{}", access.id), version, (tenant_id, access)))
     },
-}];
+};
 
 /// The fields of [`Person`] that decide what the person may do.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +54,7 @@ struct PersonAccess {
 }
 
 #[derive(Debug)]
-pub(crate) struct PeopleRestoreHandler {
+pub(crate) struct ApprovalRestoreHandler {
     pub(crate) engine: Engine,
     /// The service that signs the audit trail's events. A process without approvals has none, but still applies the
     /// restrictions.
@@ -95,12 +98,18 @@ impl PersonAccess {
 }
 
 #[async_trait]
-impl CarryOverHandler for PeopleRestoreHandler {
+impl CarryOverHandler for ApprovalRestoreHandler {
     fn tables(&self) -> &'static [CarryOverTable] {
         CARRIED_TABLES
     }
 
-    async fn apply(&self, _: &str, entry: &ContinuityEntry) -> Result<(), StoreError> {
+    async fn apply(&self, kind: &str, entry: &ContinuityEntry) -> Result<(), StoreError> {
+        if kind == REFUSALS.kind {
+            let Some(change) = LastingChange::if_lost(&self.engine, REFUSALS, entry).await? else {
+                return Ok(());
+            };
+            return change.save(&self.engine, REFUSALS).await;
+        }
         let (tenant_id, later): (TenantId, PersonAccess) = entry.parse()?;
         let Some(row) = tables::person(&self.engine, tenant_id, later.id).await? else { return Ok(()) };
         // A person whose row is corrupt cannot act, and `bowline doctor` reports the row.
@@ -137,7 +146,7 @@ impl CarryOverHandler for PeopleRestoreHandler {
     }
 }
 
-impl PeopleRestoreHandler {
+impl ApprovalRestoreHandler {
     async fn append_audit_event(
         &self,
         tenant_id: TenantId,

@@ -6,7 +6,7 @@
 
 mod matching;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use bowline_runtime::compute;
@@ -44,6 +44,18 @@ pub struct PeopleImportReport {
     pub promoted: Vec<String>,
     /// The logins in `updated` that are deactivated.
     pub deactivated: Vec<String>,
+    /// The logins in `updated` that were deactivated, and can sign in again.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub reactivated: Vec<String>,
+    /// The roles that stored people gain, by login.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub added_roles: BTreeMap<String, Vec<String>>,
+    /// The roles that they lose, by login.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub removed_roles: BTreeMap<String, Vec<String>>,
     /// The logins of the people who are sent an invitation.
     #[serde(default)]
     #[schema(required = true)]
@@ -54,6 +66,30 @@ pub struct PeopleImportReport {
     pub ignored_columns: Vec<String>,
     /// The number of writes that are left. Send the file again until it is 0. A dry run reports 0.
     pub remaining: usize,
+}
+
+impl PeopleImportReport {
+    fn add_access_changes(&mut self, row: &RosterRow, stored: Option<&Person>) {
+        let login = || row.login.clone();
+        let had_admin_role = stored.is_some_and(|person| person.roles.contains(ADMIN));
+        if !had_admin_role && row.roles.as_ref().is_some_and(|roles| roles.contains(ADMIN)) {
+            self.promoted.push(login());
+        }
+        let Some(person) = stored else { return };
+        match (person.is_active, row.is_active) {
+            (true, Some(false)) => self.deactivated.push(login()),
+            (false, Some(true)) => self.reactivated.push(login()),
+            _ => {}
+        }
+        let roles = row.roles.as_ref().unwrap_or(&person.roles);
+        for (list, changed) in
+            [(&mut self.added_roles, roles - &person.roles), (&mut self.removed_roles, &person.roles - roles)]
+        {
+            if !changed.is_empty() {
+                list.insert(login(), Vec::from_iter(changed));
+            }
+        }
+    }
 }
 
 /// Options for importing people.
@@ -165,13 +201,7 @@ impl ApprovalService {
                 .map_err(|problem| problems.push(problem))
                 .unwrap_or_default();
             let has_new_profile = stored.is_none_or(|person| profile_differs(&row, person));
-            let had_admin_role = stored.is_some_and(|person| person.roles.contains(ADMIN));
-            if !had_admin_role && row.roles.as_ref().is_some_and(|roles| roles.contains(ADMIN)) {
-                report.promoted.push(row.login.clone());
-            }
-            if row.is_active == Some(false) && stored.is_some_and(|person| person.is_active) {
-                report.deactivated.push(row.login.clone());
-            }
+            report.add_access_changes(&row, stored);
             let is_invited = invites && needs_invitation(&row, stored, self.now());
             if is_invited {
                 report.invited.push(row.login.clone());

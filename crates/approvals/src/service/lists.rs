@@ -277,7 +277,7 @@ impl ApprovalService {
                         // One request with a corrupt causal history must not fail the whole inbox. The check
                         // is repeated when someone decides.
                         item.blocked_reason =
-                            self.retraction_reason(tenant_id, &item.instance).await.unwrap_or_default();
+                            self.closing_reason(tenant_id, &item.instance).await.unwrap_or_default();
                     }
                     page.items.push(item);
                 }

@@ -30,6 +30,7 @@ mod people_lock;
 mod prove;
 mod rebuild;
 mod recordings;
+mod refusals;
 mod register;
 mod sessions;
 mod shared_keys;
@@ -57,7 +58,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-pub(crate) use self::carry::{CARRIED_TABLES, PeopleRestoreHandler};
+pub(crate) use self::carry::{ApprovalRestoreHandler, CARRIED_TABLES};
 pub use self::import::{ImportOptions, PeopleImportReport};
 pub(crate) use self::invitations::issue_mailed_invitation;
 pub(crate) use self::lists::{ApprovalListItem, ApprovalRowFilter, TextQuery};

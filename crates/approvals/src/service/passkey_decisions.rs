@@ -8,7 +8,7 @@ use bowline_ves::Hash;
 use uuid::Uuid;
 
 use super::ApprovalService;
-use super::actions::{apply_appended_event, require_version, unsigned_event};
+use super::actions::{require_version, unsigned_event};
 use super::passkeys::{invalid_passkey_error, no_passkey_error};
 use crate::api_error::ApprovalApiError;
 use crate::caller::Caller;
@@ -82,7 +82,7 @@ impl ApprovalService {
         let statement = unsigned_event(id, &record);
         self.admit_step(caller, &instance, &record, statement.payload.len()).await?;
         match self.sign_and_append(caller, EventId::random(), statement).await? {
-            Some(written) => apply_appended_event(caller, instance, &record, &written),
+            Some(written) => self.apply_appended_event(caller, instance, &record, &written).await,
             None => Err(caller.objection_error(&Objection::Stale, &self.instance(caller, id).await?)),
         }
     }

@@ -33,6 +33,21 @@ pub(super) struct RevalidationCache<'d> {
 }
 
 impl RevalidationCache<'_> {
+    /// The step that the node must record before anyone acts on the request, if any.
+    async fn due_action(&mut self, instance: &mut Instance) -> Result<Option<Action>, StoreError> {
+        if let Some(affiliation) = self.revalidate(instance).await? {
+            return Ok(Some(Action::Reroute { affiliation }));
+        }
+        for id in instance.votes.iter().flat_map(|vote| &vote.people) {
+            if let Some(voter) =
+                self.service.person(self.tenant_id, *id).await?.filter(|voter| !voter.is_active)
+            {
+                return Ok(Some(Action::VoidVote { person: voter.id_and_name() }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Updates the request's `standing`: whether its workflow was replaced or its requester deactivated. Returns the
     /// requester's current affiliation if the request must be rerouted.
     pub(super) async fn revalidate(
@@ -89,7 +104,7 @@ impl ApprovalService {
         RevalidationCache { service: self, tenant_id, people: HashMap::new(), workflows: HashMap::new() }
     }
 
-    /// Loads a request, first writing any escalation or rerouting that is due.
+    /// Loads a request, first writing any escalation, rerouting or voiding of a vote that is due.
     pub(super) async fn load_up_to_date(
         &self,
         tenant_id: TenantId,
@@ -102,17 +117,9 @@ impl ApprovalService {
             };
             if self.is_overdue(&instance) {
                 Box::pin(self.apply_deadline(tenant_id, id, self.now())).await?;
-            } else if let Some(affiliation) =
-                self.revalidation_cache(tenant_id).revalidate(&mut instance).await?
-            {
+            } else if let Some(action) = self.revalidation_cache(tenant_id).due_action(&mut instance).await? {
                 let node = self.node_caller(tenant_id, Method::Node, "the node".to_owned(), Roles::new());
-                Box::pin(self.write_node_action(
-                    &node,
-                    &instance,
-                    EventId::random(),
-                    Action::Reroute { affiliation },
-                ))
-                .await?;
+                Box::pin(self.write_node_action(&node, &instance, EventId::random(), action)).await?;
             } else {
                 return Ok(instance);
             }

@@ -50,7 +50,7 @@ pub fn review_workflow(role: &str, quorum: u32, expiry_hours: Option<u32>) -> De
         on_chain: false,
         fields: Vec::new(),
         require_version: false,
-        distinct_approvers: false,
+        distinct_approvers: None,
         require_passkey: false,
         document_roles: Roles::new(),
         explicit_outcomes: false,

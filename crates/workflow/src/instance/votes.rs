@@ -155,7 +155,7 @@ impl Instance {
                 return Err(Objection::FourEyes);
             }
             let has_approved = || self.tiers.iter().any(|tier| voter.is_among(&tier.approvers));
-            if self.definition.distinct_approvers && self.advances(rule) && has_approved() {
+            if self.definition.has_distinct_approvers() && self.advances(rule) && has_approved() {
                 return Err(Objection::EarlierTier);
             }
         }

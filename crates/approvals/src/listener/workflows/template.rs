@@ -19,7 +19,7 @@ impl<S: Send + Sync> FromRequest<S> for WorkflowTemplateBody {
         let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         if !content_type.is_some_and(|name| name.to_ascii_lowercase().contains("yaml")) {
             let JsonBody(definition) = JsonBody::from_request(request, state).await?;
-            return Ok(Self(definition));
+            return Ok(Self(Definition::into_stored(definition)));
         }
         let RawBody(body) = RawBody::from_request(request, state).await?;
         let parse = move || match std::str::from_utf8(&body) {
@@ -29,6 +29,9 @@ impl<S: Send + Sync> FromRequest<S> for WorkflowTemplateBody {
         let parsed = compute(parse)
             .await
             .map_err(|error| ApprovalApiError::new(500, "INTERNAL_ERROR", error.to_string()))?;
-        parsed.map(Self).map_err(|problem| ApprovalApiError::invalid_field("workflow", problem))
+        parsed
+            .map(Definition::into_stored)
+            .map(Self)
+            .map_err(|problem| ApprovalApiError::invalid_field("workflow", problem))
     }
 }

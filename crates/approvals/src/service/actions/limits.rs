@@ -33,6 +33,7 @@ pub(super) fn action_problems(action: &Action) -> Vec<Problem> {
         | Action::Assign { .. }
         | Action::AssignRole { .. }
         | Action::Reroute { .. }
+        | Action::VoidVote { .. }
         | Action::Breach
         | Action::Escalate { .. }
         | Action::Send(_)

@@ -169,7 +169,7 @@ impl PersonProfileArgs {
             body["name"] = json!(name);
         }
         if let Some(roles) = self.roles {
-            body["roles"] = roles.split(',').map(str::trim).filter(|role| !role.is_empty()).collect();
+            body["roles"] = json!([roles]);
         }
         match self.manager.as_deref() {
             Some("") => body["managerId"] = Value::Null,

@@ -69,11 +69,18 @@ pub(super) async fn run(
         ("updated", &report.updated),
         ("made an administrator", &report.promoted),
         ("deactivated", &report.deactivated),
+        ("reactivated", &report.reactivated),
         ("invited", &report.invited),
     ] {
         logins.iter().try_for_each(|login| {
             output::line(&format!("{}: {would}{change}", output::sanitize(login, usize::MAX)))
         })?;
+    }
+    for (change, people) in [("added", &report.added_roles), ("removed", &report.removed_roles)] {
+        for (login, roles) in people {
+            let login = output::sanitize(login, usize::MAX);
+            output::line(&format!("{login}: roles {would}{change}: {}", roles.join(", ")))?;
+        }
     }
     output::line(&format!(
         "{} {would}created, {} {would}updated, {} unchanged",
