@@ -52,6 +52,8 @@ export interface ExportReport {
 export interface KnownKeys {
   /** The only ones that may have signed receipts. */
   readonly sequencerKeys?: readonly Bytes[];
+  /** Accepts a file without `sequencerKeys`, although anyone could have made it. */
+  readonly unpinned?: boolean;
   /** Whether their successors may have signed too; true by default. Set it to false if a key has leaked. */
   readonly trustSuccessors?: boolean;
   /** Agents' keys, by `AGENT:KEYID`. An agent that has any may sign only with them. */
@@ -94,6 +96,9 @@ export async function verifyExport(
     const problem = error.message.replace(/^(event \d+ \(line \d+\)|line \d+): /, "");
     const number = error.kind === "bad_event" ? error.sequence_number : null;
     throw new ExportError(problem, error.line ?? 1, number ?? undefined, { cause: exceptionOf(error) });
+  }
+  if (pins.sequencer_keys.length === 0 && !known.unpinned) {
+    throw new ExportError("no trusted key covers the file; pass sequencerKeys, or unpinned: true", 1);
   }
   const found = details as unknown as Details;
   return {

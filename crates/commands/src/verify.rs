@@ -10,6 +10,7 @@ mod audit;
 pub(crate) mod bundle;
 pub(crate) mod export;
 mod files;
+pub(crate) mod local_key;
 pub(crate) mod pins;
 mod proof;
 mod receipt;
@@ -18,6 +19,8 @@ pub(crate) mod report;
 mod state_proof;
 pub(crate) mod store;
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use bowline_terminal::context::CommandContext;
@@ -33,7 +36,7 @@ use clap::Subcommand;
 #[command(defer = true)]
 pub(crate) enum Command {
     /// Check every hash, signature, receipt, number and root of an export
-    Export(export::Options),
+    Export(export::CommandOptions),
     #[cfg(feature = "anchor")]
     /// Check an export, and that its commitments are on a chain
     Anchor(anchor::Options),
@@ -79,6 +82,15 @@ pub(crate) fn run(context: &CommandContext, command: Command) -> CommandResult {
 /// Whether `path` is `-`, which means standard input.
 fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
+}
+
+/// Opens a file or standard input, and returns its size if it is known.
+fn open_input(path: &Path) -> io::Result<(Option<u64>, Box<dyn Read>)> {
+    if is_stdin(path) {
+        return Ok((None, Box::new(io::stdin())));
+    }
+    let file = File::open(path)?;
+    Ok((file.metadata().ok().map(|metadata| metadata.len()), Box::new(file)))
 }
 
 /// Reads a small file in full, or standard input for `-`.

@@ -93,12 +93,14 @@ def verify_export(
     sequencer_keys: Collection[bytes] = (),
     agent_keys: Mapping[tuple[str, int], bytes] | None = None,
     trust_successors: bool = True,
+    unpinned: bool = False,
 ) -> ExportReport:
     """Verifies an export, such as an open file in binary mode. Raises `ExportError` with the first fault.
 
     `sequencer_keys` are the only ones that may have signed receipts; `agent_keys` are known keys by agent and key id,
     and an agent that has any may sign only with them.
     The sequencer keys' successors may have signed too, unless `trust_successors` is false, as it must be for a leaked key.
+    Without `sequencer_keys`, anyone could have made the file, so it is accepted only with `unpinned`.
     """
     verifier: _Verifier | None = None
     content, number, is_recent = hashlib.sha256(), 0, False
@@ -120,6 +122,8 @@ def verify_export(
                 report = verifier.close(value["end"], content.digest())
                 if next(read, None) is not None:
                     raise VerificationError("the file goes on after its end line")
+                if not sequencer_keys and not unpinned:
+                    raise VerificationError("no trusted key covers the file; pass sequencer_keys, or unpinned=True")
                 return report
             else:
                 verifier.take(value, number)

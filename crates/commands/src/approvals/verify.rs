@@ -16,8 +16,9 @@ use bowline_verify::{ErrorCode, Report};
 use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
 
+use crate::verify::local_key::LocalSequencerKeys;
 use crate::verify::pins::{SUCCESSIONS_HELP, trusted_keys};
-use crate::verify::report::{self, VerificationRequirementArgs};
+use crate::verify::report::{self, UnpinnedArgs, VerificationRequirementArgs};
 use crate::verify::{read_document, verification_failure};
 
 #[derive(Debug, Args)]
@@ -43,6 +44,8 @@ pub(crate) struct Options {
     html: Option<PathBuf>,
     #[command(flatten)]
     requirements: VerificationRequirementArgs,
+    #[command(flatten)]
+    unpinned: UnpinnedArgs,
 }
 
 /// Describes the on-chain anchors that the file claims for its roots. They are not checked.
@@ -62,11 +65,14 @@ pub(crate) fn run(context: &CommandContext, options: Options) -> CommandResult {
     let sequencer_keys = trusted_keys(&options.sequencer_key, options.successions.as_deref())?;
     let mut policy = options.requirements.policy(sequencer_keys);
     policy.roots = options.root;
-    let trusted = Pins::from(&policy);
     let remedy = (ErrorCode::Unreadable, "get one with `bowline approvals proof ID --out FILE`");
-    let proven = verify(&text, &trusted)
-        .map_err(|proof_error| verification_failure(proof_error.into(), &options.file, &[remedy]))?;
-    let report = proven.report(&policy)?;
+    let verified = LocalSequencerKeys::find(context, &policy).verify(&mut policy, |policy| {
+        let proven = verify(&text, &Pins::from(policy))?;
+        let report = proven.report(policy)?;
+        Ok((proven, report))
+    });
+    let (proven, report) = verified.map_err(|error| verification_failure(error, &options.file, &[remedy]))?;
+    let trusted = Pins::from(&policy);
     let instance = &proven.instance;
     for path in &options.document {
         let content = fs::read(path)
@@ -83,7 +89,10 @@ pub(crate) fn run(context: &CommandContext, options: Options) -> CommandResult {
         fs::write(path, page(&proven, &hash_of_document(text.as_bytes()), &trusted))
             .map_err(|error| CommandError::usage(format!("cannot write {}: {error}", path.display())))?;
     }
-    report::print(context, &report, "--sequencer-key", || print(&proven, &trusted, &report))
+    options
+        .unpinned
+        .outcome(&report, &policy, "--sequencer-key")
+        .print(context, || print(&proven, &trusted, &report))
 }
 
 fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), CommandError> {
@@ -100,7 +109,7 @@ fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), Command
         );
         output::line(&output::sanitize(&line, usize::MAX))?;
     }
-    let source = |is_given: bool| if is_given { "given by you" } else { "from the file" }.to_owned();
+    let source = |is_given: bool| if is_given { "pinned" } else { "from the file" }.to_owned();
     output::fields([
         ("organization", proven.tenant_id.to_string()),
         ("approval", format!("{} ({})", instance.title, instance.id)),
@@ -120,5 +129,9 @@ fn print(proven: &Proven, trusted: &Pins, report: &Report) -> Result<(), Command
         ))?;
     }
     let open = if instance.outcome().is_none() { " (not decided)" } else { "" };
-    output::line(&format!("the proof is valid; the request is {}{open}", instance.status()))
+    output::line(&format!(
+        "the proof is {}; the request is {}{open}",
+        report::conclusion(report),
+        instance.status()
+    ))
 }

@@ -91,10 +91,35 @@ pub(crate) async fn run(context: &CommandContext, options: Options) -> CommandRe
         false => Some(verify_download(file.as_file_mut(), &header, context.quiet())),
     };
     if to_stdout {
+        if restore_records(&client, stream).await.is_some() {
+            output::print_message(
+                "note: this stream was restored; also hand over the output of `bowline rewind records`",
+            );
+        }
         return copy_to_stdout(file.as_file_mut(), report);
     }
     let name = options.out.unwrap_or_else(|| header.file_name());
-    finalize_download(context, file, &name, report, &header)
+    let finalized = finalize_download(context, file, &name, report, &header)?;
+    if let Some(records) = restore_records(&client, stream).await {
+        let path = name.with_added_extension("restores.json");
+        std::fs::write(&path, records).map_err(write_error)?;
+        output::print_message(&format!(
+            "note: this stream was restored; hand over {} too, and check both with `bowline verify files`",
+            path.display()
+        ));
+    }
+    Ok(finalized)
+}
+
+/// The file with the restore records that describe the stream, if there are any.
+async fn restore_records(client: &bowline_client::Client, stream: bowline_types::StreamId) -> Option<String> {
+    let call = Call::get(&["api", "v1", "restore-records"]).stream(stream);
+    let text = client.text(&call).await.inspect_err(|error| {
+        output::print_message(&format!("warning: cannot tell whether this stream was restored: {error}"));
+    });
+    let text = text.ok()?;
+    let file: serde_json::Value = serde_json::from_str(&text).ok()?;
+    file["records"].as_array().is_some_and(|records| !records.is_empty()).then_some(text)
 }
 
 impl ExportHeaderFields {

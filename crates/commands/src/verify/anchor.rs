@@ -29,6 +29,8 @@ Compare the contract and chain id with the operator's, obtained over another cha
 pub(crate) struct Options {
     #[command(flatten)]
     export: export::Options,
+    #[command(flatten)]
+    unpinned: super::report::UnpinnedArgs,
     /// The chain's JSON-RPC endpoints, comma-separated
     #[arg(long, env = "L2_RPC_URL", value_name = "URL", hide_env_values = true)]
     rpc_url: Option<String>,
@@ -52,7 +54,7 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     let mut policy = options.export.policy();
     policy.list_all = true;
     let (export, mut verified) =
-        tokio::task::block_in_place(|| export::check(context, options.export.file(), &policy))?;
+        tokio::task::block_in_place(|| export::check(context, options.export.file(), &mut policy))?;
     // Remove the duplicate list, because the comparison already includes the commitments.
     verified.details.as_object_mut().map(|details| details.remove("commitments"));
     let report = export.summary;
@@ -62,12 +64,13 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
         confirmations: options.confirmations,
     };
     let comparison = until_interrupted(compare_with_chain(&rpc, source, &report)).await?;
-    super::report::print_caveats(context, &verified, "--sequencer-key")?;
+    let outcome = options.unpinned.outcome(&verified, &policy, "--sequencer-key");
+    outcome.print_caveats(context)?;
     match context.is_json() {
-        true => output::line(&to_json(&comparison, super::report::to_json(&verified)).to_string())?,
+        true => output::line(&to_json(&comparison, outcome.to_json()).to_string())?,
         false => print(&comparison, &report)?,
     }
-    evaluate_comparison(&comparison)
+    evaluate_comparison(&comparison).and(outcome.finish())
 }
 
 /// Compares a verified export with the chain.

@@ -5,12 +5,11 @@
 
 mod list;
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bowline_terminal::context::CommandContext;
-use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
+use bowline_terminal::exit::{CommandError, CommandResult};
 use bowline_terminal::{output, progress};
 use bowline_verify::audit::{ArgumentCondition, AuditReader, AuditRestore, Filter, VerifiedAudit};
 use bowline_verify::{Error, ErrorCode, Policy, Report};
@@ -18,8 +17,8 @@ use bowline_ves::{AgentPublicKey, Hash};
 use clap::Args;
 
 use self::list::{AuditCallList, AuditListFormat};
-use super::is_stdin;
-use super::report::{self, VerificationRequirementArgs};
+use super::local_key::LocalSequencerKeys;
+use super::report::{self, UnpinnedArgs, VerificationRequirementArgs};
 
 const CHUNK_BYTES: usize = 1 << 18;
 
@@ -53,6 +52,8 @@ pub(crate) struct Options {
     csv: bool,
     #[command(flatten)]
     requirements: VerificationRequirementArgs,
+    #[command(flatten)]
+    unpinned: UnpinnedArgs,
 }
 
 pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
@@ -65,67 +66,87 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
     policy.no_successions = options.no_successions;
     policy.roots.clone_from(&options.root);
     let filter = Filter::new(options.action.clone(), options.conditions.clone());
-    let mut list = AuditCallList::new(format, filter.clone(), options.column.clone())?;
-    let (mut audit, report) = verify(context, &options, policy, &mut list)?;
+    let new_list = || AuditCallList::new(format, filter.clone(), options.column.clone());
+    let (mut audit, report, list) = verify(context, &options.file, &mut policy, new_list)?;
+    let outcome = options.unpinned.outcome(&report, &policy, "--sequencer-key");
     audit.rule_changes.retain(|change| filter.has_action(&change.action));
     let summary = summary(&audit, &report, &list);
     match format {
         AuditListFormat::Json => {
-            report::print_caveats(context, &report, "--sequencer-key")?;
-            let mut json = report::to_json(&report);
+            outcome.print_caveats(context)?;
+            let mut json = outcome.to_json();
             json["rule_changes"] = serde_json::json!(audit.rule_changes);
             list.print_in_json_object(json)?;
         }
         AuditListFormat::Csv => {
             list.print()?;
-            report::caveats(&report, "--sequencer-key")
-                .iter()
-                .chain(&summary)
-                .for_each(|line| output::print_message(line));
+            outcome.caveats().iter().chain(&summary).for_each(|line| output::print_message(line));
         }
         AuditListFormat::Table => {
-            return report::print(context, &report, "--sequencer-key", || {
+            return outcome.print(context, || {
                 list.print()?;
                 summary.iter().try_for_each(|line| output::line(line))
             });
         }
     }
-    Ok(CommandExitCode::Done)
+    outcome.finish()
 }
 
 fn verify(
     context: &CommandContext,
-    options: &Options,
+    path: &Path,
+    policy: &mut Policy,
+    new_list: impl Fn() -> Result<AuditCallList, CommandError>,
+) -> Result<(VerifiedAudit, Report, AuditCallList), CommandError> {
+    let local_keys = LocalSequencerKeys::find(context, policy);
+    let input = local_keys.input(path)?;
+    let mut failure = None;
+    let verified = local_keys.verify(policy, |policy| {
+        let read = new_list().and_then(|list| read(context, &input.path, policy.clone(), list));
+        read.unwrap_or_else(|error| {
+            failure = Some(error);
+            Err(Error::new(ErrorCode::Unreadable, "the file cannot be read"))
+        })
+    });
+    let ((audit, list), report) = verified.map_err(|error| {
+        let remedy = advice_for(&error);
+        failure.unwrap_or_else(|| {
+            remedy.into_iter().fold(super::verification_failure(error, path, &[]), CommandError::with_hint)
+        })
+    })?;
+    Ok((audit, report, list))
+}
+
+type AuditVerdict = Result<((VerifiedAudit, AuditCallList), Report), Error>;
+
+/// Reads the file once. The outer error is one of input or output.
+fn read(
+    context: &CommandContext,
+    path: &Path,
     policy: Policy,
-    list: &mut AuditCallList,
-) -> Result<(VerifiedAudit, Report), CommandError> {
-    let path = &options.file;
+    mut list: AuditCallList,
+) -> Result<AuditVerdict, CommandError> {
     let unreadable = |error: io::Error| {
         CommandError::usage(format!("cannot read {}: {error}", path.display()))
             .with_hint("create a file with `bowline audit`")
     };
-    let rejected = |error: Error| {
-        let remedy = advice_for(&error);
-        remedy.into_iter().fold(super::verification_failure(error, path, &[]), CommandError::with_hint)
-    };
-    let mut size = None;
-    let mut source: Box<dyn Read> = Box::new(io::stdin());
-    if !is_stdin(path) {
-        let file = File::open(path).map_err(unreadable)?;
-        size = file.metadata().ok().map(|metadata| metadata.len());
-        source = Box::new(file);
-    }
-    let bar = progress::bytes(context.quiet(), size);
+    let (size, mut source) = super::open_input(path).map_err(unreadable)?;
+    let bar = progress::bytes(context.quiet(), size).with_finish(indicatif::ProgressFinish::AndClear);
     let mut reader = AuditReader::new(policy);
     let mut chunk = vec![0; CHUNK_BYTES];
     while let length @ 1.. = source.read(&mut chunk).map_err(unreadable)? {
-        list.add(reader.push(&chunk[..length]).map_err(rejected)?)?;
+        match reader.push(&chunk[..length]) {
+            Ok(calls) => list.add(calls)?,
+            Err(error) => return Ok(Err(error)),
+        }
         bar.inc(length as u64);
     }
-    bar.finish_and_clear();
-    let (mut audit, report) = reader.finish().map_err(rejected)?;
-    list.add(std::mem::take(&mut audit.calls))?;
-    Ok((audit, report))
+    match reader.finish() {
+        Ok((mut audit, report)) => {
+            list.add(std::mem::take(&mut audit.calls)).map(|()| Ok(((audit, list), report)))
+        }
+        Err(error) => Ok(Err(error)),
+    }
 }
 
 fn advice_for(error: &Error) -> Option<&'static str> {
@@ -167,7 +188,7 @@ fn summary(audit: &VerifiedAudit, report: &Report, list: &AuditCallList) -> Vec<
     );
     lines.extend(section("completeness", range.into_iter()));
     lines.extend(section("not proven", report.unproven.iter().cloned()));
-    lines.push("the audit file is valid".to_owned());
+    lines.push(format!("the audit file is {}", report::conclusion(report)));
     lines.iter().map(|line| output::sanitize(line, usize::MAX)).collect()
 }
 

@@ -12,8 +12,9 @@ use bowline_verify::{ErrorCode, Report, Verdict};
 use bowline_ves::AgentPublicKey;
 use clap::Args;
 
+use super::local_key::LocalSequencerKeys;
 use super::pins::{SUCCESSIONS_HELP, trusted_keys};
-use super::report::{self, VerificationRequirementArgs};
+use super::report::{self, UnpinnedArgs, VerificationRequirementArgs};
 
 const UNTRUSTED_KEY_HINT: &str = "compare your key with the one that the sequencer publishes, over another channel; after a rotation, --successions must lead from yours to the new one";
 
@@ -28,23 +29,30 @@ pub(crate) struct Options {
     successions: Option<PathBuf>,
     #[command(flatten)]
     requirements: VerificationRequirementArgs,
+    #[command(flatten)]
+    unpinned: UnpinnedArgs,
 }
 
 pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
     let text = super::read_document(&options.file)?;
-    let policy =
+    let mut policy =
         options.requirements.policy(trusted_keys(&options.sequencer_key, options.successions.as_deref())?);
-    let bundle = bundle::verify(&text, &policy.sequencer_keys).map_err(|error| {
-        let is_only_untrusted = !policy.sequencer_keys.is_empty() && bundle::verify(&text, &[]).is_ok();
+    let verified = LocalSequencerKeys::find(context, &policy).verify(&mut policy, |policy| {
+        let bundle = bundle::verify(&text, &policy.sequencer_keys)?;
+        let report = bundle.report(policy)?;
+        Ok((bundle, report))
+    });
+    let (bundle, report) = verified.map_err(|error| {
+        let is_only_untrusted =
+            bundle::verify(&text, &policy.sequencer_keys).is_err() && bundle::verify(&text, &[]).is_ok();
         let remedy = if is_only_untrusted {
             (ErrorCode::Invalid, UNTRUSTED_KEY_HINT)
         } else {
             (ErrorCode::Unreadable, "get one with `bowline prove ID --out FILE`")
         };
-        super::verification_failure(error.into(), &options.file, &[remedy])
+        super::verification_failure(error, &options.file, &[remedy])
     })?;
-    let report = bundle.report(&policy)?;
-    report::print(context, &report, "--sequencer-key", || print(&bundle, &report))
+    options.unpinned.outcome(&report, &policy, "--sequencer-key").print(context, || print(&bundle, &report))
 }
 
 fn print(bundle: &VerifiedBundle, report: &Report) -> Result<(), CommandError> {
@@ -79,7 +87,7 @@ fn print(bundle: &VerifiedBundle, report: &Report) -> Result<(), CommandError> {
         ("made at", manifest.created_at.to_string()),
         (
             "sequencer's key",
-            format!("{sequencer_key} ({})", if is_key_given { "given by you" } else { "from the file" }),
+            format!("{sequencer_key} ({})", if is_key_given { "pinned" } else { "from the file" }),
         ),
         (
             "anchors",
@@ -92,5 +100,5 @@ fn print(bundle: &VerifiedBundle, report: &Report) -> Result<(), CommandError> {
         ),
     ])?;
     report::print_unproven(report)?;
-    output::line("the bundle is valid")
+    output::line(&format!("the bundle is {}", report::conclusion(report)))
 }

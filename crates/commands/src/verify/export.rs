@@ -3,7 +3,6 @@
 //! The check itself is in `bowline-verify`; this module has its options and the report. An error names the
 //! affected event and line.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -16,17 +15,26 @@ use bowline_ves::{AgentPublicKey, ExportReport};
 use clap::Args;
 use serde_json::json;
 
+use super::local_key::LocalSequencerKeys;
 use super::pins::MonitorHeads;
-use super::report::{self, VerificationRequirementArgs};
+use super::report::{self, UnpinnedArgs, VerificationRequirementArgs};
 use super::{describe_erasure, is_stdin};
 
 const CHUNK_BYTES: u64 = 1 << 18;
 
 #[derive(Debug, Args)]
-#[group(id = "export")]
 #[command(after_help = "\
-Without --sequencer-key, verification shows that the file is complete and consistent, but not who created it.
+Without --sequencer-key, the file must be signed by the node of the local data folder, or you pass --unpinned.
 A sequencer publishes its keys; see `bowline keys sequencer`, and compare them over another channel.")]
+pub(crate) struct CommandOptions {
+    #[command(flatten)]
+    export: Options,
+    #[command(flatten)]
+    unpinned: UnpinnedArgs,
+}
+
+#[derive(Debug, Args)]
+#[group(id = "export")]
 pub(crate) struct Options {
     /// The export; `-` is standard input
     file: PathBuf,
@@ -57,37 +65,43 @@ impl Options {
     }
 }
 
-pub(super) fn run(context: &CommandContext, options: &Options) -> CommandResult {
-    let (export, report) = check(context, &options.file, &options.policy())?;
-    report::print(context, &report, "--sequencer-key", || print(&export, &report))
+pub(super) fn run(context: &CommandContext, options: &CommandOptions) -> CommandResult {
+    let mut policy = options.export.policy();
+    let (export, report) = check(context, &options.export.file, &mut policy)?;
+    options.unpinned.outcome(&report, &policy, "--sequencer-key").print(context, || print(&export, &report))
 }
 
 /// Verifies the whole file, and fails on the first error.
 pub(crate) fn check(
     context: &CommandContext,
     path: &Path,
-    policy: &Policy,
+    policy: &mut Policy,
 ) -> Result<(VerifiedExport, Report), CommandError> {
     let unreadable = |error: io::Error| {
         CommandError::usage(format!("cannot read {}: {error}", path.display()))
             .with_hint("create a file with `bowline export`")
     };
-    let (size, source): (_, Box<dyn Read>) = if is_stdin(path) {
-        (None, Box::new(io::stdin()))
-    } else {
-        let file = File::open(path).map_err(unreadable)?;
-        (file.metadata().ok().map(|metadata| metadata.len()), Box::new(file))
-    };
-    let bar = progress::bytes(context.quiet(), size);
-    let mut source = bar.wrap_read(source);
+    let local_keys = LocalSequencerKeys::find(context, policy);
+    let input = local_keys.input(path)?;
     let mut read = Ok(0);
-    let chunks = std::iter::from_fn(|| {
-        let mut chunk = Vec::new();
-        read = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
-        matches!(read, Ok(1..)).then_some(chunk)
+    let result = local_keys.verify(policy, |policy| {
+        let (size, source) = super::open_input(&input.path).unwrap_or_else(|error| {
+            read = Err(error);
+            (None, Box::new(io::empty()))
+        });
+        let bar = progress::bytes(context.quiet(), size);
+        let mut source = bar.wrap_read(source);
+        let chunks = std::iter::from_fn(|| {
+            let mut chunk = Vec::new();
+            if read.is_ok() {
+                read = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
+            }
+            matches!(read, Ok(1..)).then_some(chunk)
+        });
+        let result = bowline_verify::export::verify(chunks, policy);
+        bar.finish_and_clear();
+        result
     });
-    let result = bowline_verify::export::verify(chunks, policy);
-    bar.finish_and_clear();
     read.map_err(unreadable)?;
     let (export, report) = result.or_else(|mut error| {
         if context.is_json() {
@@ -156,15 +170,9 @@ fn print(export: &VerifiedExport, verified: &Report) -> Result<(), CommandError>
         ("content hash", report.content_hash.to_string()),
         (
             "agent keys",
-            format!(
-                "{} given by you, {} from the file",
-                report.agent_keys_pinned, report.agent_keys_from_file
-            ),
+            format!("{} pinned, {} from the file", report.agent_keys_pinned, report.agent_keys_from_file),
         ),
-        (
-            "sequencer keys",
-            if report.sequencer_keys_pinned { "given by you" } else { "from the file" }.to_owned(),
-        ),
+        ("sequencer keys", if report.sequencer_keys_pinned { "pinned" } else { "from the file" }.to_owned()),
     ])?;
     for key in &lists.sequencer_keys {
         let sequencer = key.sequencer_id;
@@ -185,11 +193,8 @@ fn print(export: &VerifiedExport, verified: &Report) -> Result<(), CommandError>
         ))?;
     }
     report::print_unproven(verified)?;
-    output::line(if report.corrected.is_empty() {
-        "the export is valid"
-    } else {
-        "the export is valid with its corrections"
-    })
+    let corrections = if report.corrected.is_empty() { "" } else { " with its corrections" };
+    output::line(&format!("the export is {}{corrections}", report::conclusion(verified)))
 }
 
 /// Lists the fields that no signature or root covers, such as

@@ -18,7 +18,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::pins::{SUCCESSIONS_HELP, trusted_keys};
-use super::report::{self, VerificationRequirementArgs};
+use super::report::{self, UnpinnedArgs, VerificationRequirementArgs};
 use super::{describe_erasure, read_document, verification_failure};
 
 #[derive(Debug, Args)]
@@ -42,6 +42,8 @@ pub(crate) struct Options {
     successions: Option<PathBuf>,
     #[command(flatten)]
     requirements: VerificationRequirementArgs,
+    #[command(flatten)]
+    unpinned: UnpinnedArgs,
 }
 
 /// The result for a path without an event.
@@ -82,7 +84,7 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
         "sequence_number": proof.sequence_number, "root_given": root_given, "event_checked": event_checked,
         "unproven": unproven, "erasure": erasure,
     });
-    report::print(context, &report, "--root", || {
+    options.unpinned.outcome(&report, &policy, "--root").print(context, || {
         let number = proof.sequence_number.map_or_else(|| "-".to_owned(), |number| number.to_string());
         output::fields([
             ("organization", report.tenant_id.map_or_else(|| "-".to_owned(), |id| id.to_string())),
@@ -91,7 +93,7 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
             ("leaf index", format!("{} of a tree of depth {}", proof.leaf_index, proof.proof_path.len())),
             (
                 "merkle root",
-                format!("{root} ({})", if root_given { "given by you" } else { "from the proof, unsigned" }),
+                format!("{root} ({})", if root_given { "pinned" } else { "from the proof, unsigned" }),
             ),
             ("event", if event_checked { "the leaf is this event's" } else { "not given" }.to_owned()),
             (
@@ -105,6 +107,6 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
         if !event_checked {
             output::line(NO_EVENT_VERIFIED_NOTE)?;
         }
-        output::line("the proof is valid")
+        output::line(&format!("the proof is {}", report::conclusion(&report)))
     })
 }

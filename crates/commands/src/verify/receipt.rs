@@ -14,7 +14,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::pins::{SUCCESSIONS_HELP, trusted_keys};
-use super::report::{self, VerificationRequirementArgs};
+use super::report::{UnpinnedArgs, VerificationRequirementArgs};
 use super::{describe_erasure, read_document, verification_failure};
 
 #[derive(Debug, Args)]
@@ -71,7 +71,7 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
         "key_version": receipt.key_version, "public_key": key, "event_checked": event_checked,
         "unproven": unproven, "erasure": erasure,
     });
-    report::print(context, &report, "--sequencer-key", || {
+    UnpinnedArgs::default().outcome(&report, &policy, "--sequencer-key").print(context, || {
         output::fields([
             ("stream", receipt.stream.to_string()),
             ("event", receipt.event_id.to_string()),

@@ -16,7 +16,7 @@ use super::pins::PinnedSequencerKeys;
 // Requirements beyond an intact file.
 #[derive(Debug, Args)]
 pub(crate) struct VerificationRequirementArgs {
-    /// Fail if nothing is pinned, or if the report has a warning
+    /// Fail if the report has a warning, proves nothing, or has no event of a pinned author
     #[arg(long)]
     strict: bool,
     /// Fail unless the file belongs to this organization (tenant)
@@ -34,6 +34,55 @@ pub(crate) struct VerificationRequirementArgs {
     /// Fail unless the file has a checkpoint of this policy's log, with its quorum of witnesses
     #[arg(long, value_name = "FILE", value_parser = read_witness_policy)]
     policy: Option<WitnessPolicy>,
+}
+
+// Whether a file that no trusted key covers is accepted.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct UnpinnedArgs {
+    /// Exit with 0 if the file is consistent, although no trusted key or root covers it
+    #[arg(long, conflicts_with = "strict")]
+    unpinned: bool,
+}
+
+/// Decides whether the report of an intact file is a success.
+pub(crate) struct ReportOutcome<'r> {
+    pub(crate) report: &'r Report,
+    /// The option to suggest if no key or root was pinned.
+    pin: &'static str,
+    failure: Option<CommandError>,
+}
+
+impl UnpinnedArgs {
+    pub(crate) fn outcome<'r>(
+        self,
+        report: &'r Report,
+        policy: &Policy,
+        pin: &'static str,
+    ) -> ReportOutcome<'r> {
+        let failure = if report.verdict == Verdict::Unpinned && !self.unpinned {
+            let failure =
+                CommandError::negative_result("not verified: no key or root that you trust covers the file");
+            Some(failure.with_hint(format!(
+                "pass a value that you trust with {pin}, or check only its consistency with --unpinned"
+            )))
+        } else {
+            policy.agent_keys.iter().find(|key| policy.strict && !has_signed(report, key.agent_id)).map(
+                |key| {
+                    CommandError::negative_result(format!(
+                        "the pinned author {} has no event in the file",
+                        key.agent_id
+                    ))
+                    .with_hint("check the ID in --agent-key")
+                },
+            )
+        };
+        ReportOutcome { report, pin, failure }
+    }
+}
+
+fn has_signed(report: &Report, author: AgentId) -> bool {
+    let prefix = format!("{author}:");
+    report.pins.iter().any(|pin| pin.matched && pin.value.starts_with(&prefix))
 }
 
 /// A value of `--passkey`.
@@ -89,38 +138,56 @@ impl VerificationRequirementArgs {
     }
 }
 
-/// Prints a report as JSON, or else calls `text`. `pin` is the option to suggest if no key or root was
-/// pinned.
-pub(crate) fn print(
-    context: &CommandContext,
-    report: &Report,
-    pin: &str,
-    text: impl FnOnce() -> Result<(), CommandError>,
-) -> CommandResult {
-    print_caveats(context, report, pin)?;
-    match context.is_json() {
-        true => output::line(&to_json(report).to_string())?,
-        false => print_checkpoint(report).and_then(|()| text())?,
+impl ReportOutcome<'_> {
+    /// Prints the report as JSON, or else calls `text`.
+    pub(crate) fn print(
+        self,
+        context: &CommandContext,
+        text: impl FnOnce() -> Result<(), CommandError>,
+    ) -> CommandResult {
+        self.print_caveats(context)?;
+        match context.is_json() {
+            true => output::line(&self.to_json().to_string())?,
+            false => print_checkpoint(self.report).and_then(|()| text())?,
+        }
+        self.finish()
     }
-    Ok(CommandExitCode::Done)
+
+    /// Prints the caveats. In text output they come first and go to standard output, so that a saved report
+    /// includes them.
+    pub(crate) fn print_caveats(&self, context: &CommandContext) -> Result<(), CommandError> {
+        if context.is_json() {
+            warnings(self.report).for_each(|warning| output::print_message(&warning));
+            return Ok(());
+        }
+        self.caveats().iter().try_for_each(|line| output::line(line))
+    }
+
+    pub(crate) fn caveats(&self) -> Vec<String> {
+        caveats(self.report, self.pin)
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let mut json = to_json(self.report);
+        if self.failure.is_some() {
+            json["valid"] = false.into();
+        }
+        json
+    }
+
+    /// The command's result.
+    pub(crate) fn finish(self) -> CommandResult {
+        self.failure.map_or(Ok(CommandExitCode::Done), Err)
+    }
 }
 
-/// Prints the caveats. In text output they come first and go to standard output, so that a saved report
-/// includes them.
-pub(crate) fn print_caveats(
-    context: &CommandContext,
-    report: &Report,
-    pin: &str,
-) -> Result<(), CommandError> {
-    if context.is_json() {
-        warnings(report).for_each(|warning| output::print_message(&warning));
-        return Ok(());
-    }
-    caveats(report, pin).iter().try_for_each(|line| output::line(line))
+/// The last words about a file, such as `valid`.
+pub(crate) fn conclusion(report: &Report) -> &'static str {
+    if report.verdict == Verdict::Unpinned { "consistent, but anyone could have made it" } else { "valid" }
 }
 
 /// Returns lines that say whether anything is pinned, list the warnings, and state what each pin proved.
-pub(crate) fn caveats(report: &Report, pin: &str) -> Vec<String> {
+fn caveats(report: &Report, pin: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if report.verdict == Verdict::Unpinned {
         lines.push(format!(
@@ -167,7 +234,7 @@ pub(crate) fn print_unproven(report: &Report) -> Result<(), CommandError> {
     report.unproven.iter().try_for_each(|claim| output::line(&format!("  {claim}")))
 }
 
-pub(crate) fn to_json(report: &Report) -> Value {
+fn to_json(report: &Report) -> Value {
     let mut json = report.details.clone();
     json["verdict"] = json!(report.verdict);
     json["tenant_id"] = json!(report.tenant_id);

@@ -45,6 +45,8 @@ pub(crate) struct Options {
     /// Fail unless a root or key is pinned
     #[arg(long)]
     strict: bool,
+    #[command(flatten)]
+    unpinned: report::UnpinnedArgs,
 }
 
 pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
@@ -66,10 +68,17 @@ pub(super) fn run(context: &CommandContext, options: Options) -> CommandResult {
         state::verify(&text, &pins).map_err(|error| verification_failure(error, &options.file, &remedies))?;
     let mut policy = Policy::default();
     policy.strict = options.strict;
-    report::print(context, &state.report(&policy)?, "--sequencer", || print(&state))
+    let report = state.report(&policy)?;
+    options
+        .unpinned
+        .outcome(&report, &policy, "--sequencer")
+        .print(context, || print(&state, report::conclusion(&report)))
 }
 
-fn print(VerifiedState { proof, root, header, unproven, .. }: &VerifiedState) -> Result<(), CommandError> {
+fn print(
+    VerifiedState { proof, root, header, unproven, .. }: &VerifiedState,
+    conclusion: &str,
+) -> Result<(), CommandError> {
     let mut fields = vec![
         ("entry", describe_key(&proof.key)),
         (
@@ -88,7 +97,7 @@ fn print(VerifiedState { proof, root, header, unproven, .. }: &VerifiedState) ->
         fields.push(("not proven", unproven.join(", ")));
     }
     output::fields(fields)?;
-    output::line("the proof is valid")
+    output::line(&format!("the proof is {conclusion}"))
 }
 
 #[cfg(test)]
