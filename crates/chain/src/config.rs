@@ -63,8 +63,8 @@ pub struct Config {
     /// also have reserved slots; all other nodes share the rest.
     pub followers: Vec<Account>,
     /// How many other nodes of `sequencers` and `followers` must have a block before its receipts are served and the bridge sends
-    /// its operations. Set the same value on every node.
-    pub min_followers: usize,
+    /// its operations. Set the same value on every node. Defaults to 1 if `followers` lists a key, and otherwise to 0.
+    pub min_followers: Option<usize>,
     /// The heights at which the sequencer switches to newer execution rules. If empty, a new chain starts with the latest
     /// version and an existing chain keeps its version.
     pub activations: Vec<Activation>,
@@ -254,7 +254,7 @@ impl Default for Config {
             local_follower: None,
             sequencers: Vec::new(),
             followers: Vec::new(),
-            min_followers: 0,
+            min_followers: None,
             activations: Vec::new(),
             clock: ClockConfig::default(),
             private_key: None,
@@ -314,6 +314,11 @@ impl Default for SnapshotConfig {
 }
 
 impl Config {
+    /// The effective value of `min_followers`.
+    pub(crate) fn required_followers(&self) -> usize {
+        self.min_followers.unwrap_or(usize::from(!self.followers.is_empty()))
+    }
+
     /// Returns the settings that all nodes of the chain must share.
     pub fn rules(&self) -> ChainRules {
         ChainRules { pages_max: self.wasm.pages_max, unsigned: self.unsigned }

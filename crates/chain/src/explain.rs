@@ -257,7 +257,7 @@ async fn included_stages(chain: &Chain, id: TxId) -> Result<Vec<LifecycleStep>, 
             format!("its block is stored as events {} to {} of the event log", place.first, place.last);
         steps.push(LifecycleStep::done("on_the_line", None, summary).with_detail("stream", &stream));
     }
-    let wanted = chain.config.min_followers;
+    let wanted = chain.config.required_followers();
     if height > chain.handle.ledger().final_height() {
         steps.push(LifecycleStep::pending(
             "final",

@@ -159,7 +159,7 @@ impl ChainNode {
         let replay =
             BlockReplayer { state, executor: Arc::clone(&executor).into(), chain: chain.clone(), rules };
         let mut ledger = ChainLedger::new(blocks, replay, &dir, config.snapshots.clone());
-        ledger.finalized = (config.min_followers > 0).then(tokio::sync::watch::Sender::default);
+        ledger.finalized = (config.required_followers() > 0).then(tokio::sync::watch::Sender::default);
         let shared = Arc::new(SharedChainState {
             peers: OpaqueArc::new(ChainPeerSet::new(
                 peers,
@@ -321,7 +321,7 @@ fn check_min_followers(
     if matches!(role, ChainNodeRole::Sequencer { .. }) {
         nodes.insert(&own);
     }
-    let wanted = config.min_followers;
+    let wanted = config.required_followers();
     let listed = nodes.len().saturating_sub(1);
     if wanted > listed {
         return Err(ChainNodeBuildError::Setting(format!(

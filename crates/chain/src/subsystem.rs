@@ -11,6 +11,7 @@ use axum::Router;
 use bowline_causation::ActionKind;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{NamedFinding, async_trait, compute};
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BackupCopyOutcome, BackupFiles, BackupFilesError, BuiltSubsystem, CheckContext, CheckName,
@@ -84,6 +85,18 @@ impl Subsystem for ChainSubsystem {
 
     fn migrations(&self) -> &'static [bowline_store::Migration] {
         crate::MIGRATIONS.migrations
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        // The bridge looks up its earlier writes on the ledger.
+        &[RestoreRule::Rewound(&[
+            "chain_pending",
+            "chain_dropped",
+            "chain_abandoned",
+            "chain_finality",
+            "chain_bridge_spending",
+            "chain_bridge_writes",
+        ])]
     }
 
     fn key_files(&self) -> &'static [&'static str] {

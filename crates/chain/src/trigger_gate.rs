@@ -17,7 +17,7 @@ struct DatabaseFinalityReader {
 
 /// Makes deliveries wait for `chain.min_followers`.
 pub(crate) fn register(config: &Config, automation: &AutomationRegistry) {
-    if config.min_followers > 0
+    if config.required_followers() > 0
         && let Some(chain) = config.id.clone()
     {
         let store = Arc::clone(&automation.journal().line().store);

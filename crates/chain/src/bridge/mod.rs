@@ -14,6 +14,7 @@ mod grants;
 mod history;
 pub(crate) mod metrics;
 mod outbox;
+mod payments;
 mod queue;
 mod row;
 mod shared;

@@ -187,10 +187,14 @@ impl OutboxSubmitter {
         if matches!(id.item, OutboxRowKind::Operation { .. }) && self.counters.hold_reason().is_some() {
             return Ok(BridgeAttemptOutcome::Held);
         }
-        if row.signature.is_none()
-            && let Err(error) = grants::add_inherited_authorities(&self.client, &mut row.draft).await
-        {
-            return Ok(error.into());
+        if row.signature.is_none() {
+            let prepared = async {
+                super::payments::require_recipients(&self.client, &row.draft.body).await?;
+                grants::add_inherited_authorities(&self.client, &mut row.draft).await
+            };
+            if let Err(error) = prepared.await {
+                return Ok(error.into());
+            }
         }
         match self.submit(id, row).await? {
             None => Ok(self.confirm(row).await),

@@ -107,7 +107,7 @@ impl SharedChainState {
     pub(crate) fn finality_status(&self) -> FinalityStatus {
         let since = *self.finality.waiting_since.lock().unwrap_or_else(PoisonError::into_inner);
         FinalityStatus {
-            min_followers: self.config.min_followers as u64,
+            min_followers: self.config.required_followers() as u64,
             height: self.ledger.final_height(),
             wait_secs: since.map_or(0, |since| since.elapsed().as_secs()),
             followers: self
@@ -243,7 +243,7 @@ impl SharedChainState {
                 .filter(|(follower, last)| last.height >= block.height && *follower != block.sequencer)
                 .count()
         };
-        let final_blocks = held.iter().filter(|(_, block)| copies(block) >= self.config.min_followers);
+        let final_blocks = held.iter().filter(|(_, block)| copies(block) >= self.config.required_followers());
         final_blocks.map(|(_, block)| block.height).max().unwrap_or(0)
     }
 

@@ -115,7 +115,7 @@ pub(super) const KEYS: &[AccumenSettingKey] = &[
     key!("peers" => config.peers = text_list),
     key!("sequencers" => config.sequencers = deserialize_value),
     key!("followers" => config.followers = deserialize_value),
-    key!("min_followers" => config.min_followers = number),
+    key!("min_followers" => config.min_followers = deserialize_value),
     key!("activations" => config.activations = deserialize_value),
     key!("clock.step_secs_max" => config.clock.step_secs_max = number),
     key!("clock.downtime_secs_max" => config.clock.downtime_secs_max = number),
