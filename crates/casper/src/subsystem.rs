@@ -11,6 +11,7 @@ use axum::Router;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_projection::{Projector, ProjectorSettings};
 use bowline_runtime::{NamedFinding, async_trait};
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{Migration, StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, KeyFileError, ProcessRole, Subsystem,
@@ -70,6 +71,10 @@ impl Subsystem for CasperSubsystem {
 
     fn migrations(&self) -> &'static [Migration] {
         tables::MIGRATIONS.migrations
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[RestoreRule::Rewound(&["casper_index", "casper_run_starts"])]
     }
 
     fn key_files(&self) -> &'static [&'static str] {

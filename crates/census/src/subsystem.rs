@@ -10,6 +10,7 @@ use bowline_http::openapi::OpenApiFragment;
 use bowline_projection::{Projector, ProjectorSettings};
 use bowline_runtime::{NamedFinding, async_trait};
 use bowline_store::Migration;
+use bowline_store::continuity::RestoreRule;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,
 };
@@ -45,6 +46,10 @@ impl Subsystem for CensusSubsystem {
 
     fn migrations(&self) -> &'static [Migration] {
         tables::MIGRATIONS.migrations
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[RestoreRule::Rewound(&["census"])]
     }
 
     fn openapi_fragment(&self) -> Option<OpenApiFragment> {

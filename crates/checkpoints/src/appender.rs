@@ -18,7 +18,7 @@ use bowline_types::StreamId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::comparison::{WitnessVerdict, wait_reason};
+use crate::comparison::{WitnessVerdict, require_quorum, wait_reason};
 use crate::log::CheckpointLogService;
 use crate::tables::{CheckpointAppendBatch, CheckpointLogRow, CheckpointLogState, CommitmentLogCursor};
 use crate::witnesses::{CosignatureCollector, WitnessClient};
@@ -105,6 +105,8 @@ impl<'l> CheckpointLogAppender<'l> {
             }
             if let Some(loss) = unstated {
                 Box::pin(self.append_restore(&mut row, loss, &verdicts)).await?;
+            } else if checkpoint.head().size > 0 {
+                require_quorum(&verdicts, log.config.quorum())?;
             }
             self.is_compared.send_replace(true);
         }

@@ -102,6 +102,22 @@ impl WitnessClient {
     }
 }
 
+/// Fails unless a quorum has responded. Only a witness can reveal that the database and all data folders went back together.
+pub(crate) fn require_quorum(verdicts: &[WitnessVerdict], quorum: usize) -> Result<(), StoreError> {
+    let silent = verdicts.iter().filter_map(|verdict| match verdict {
+        WitnessVerdict::Unconfirmed(reason) => Some(reason.as_str()),
+        _ => None,
+    });
+    let silent: Vec<_> = silent.collect();
+    if verdicts.len() - silent.len() >= quorum {
+        return Ok(());
+    }
+    Err(StoreError::Internal(format!(
+        "the log continues once a quorum of witnesses has confirmed its size ({})",
+        silent.join("; ")
+    )))
+}
+
 /// Returns the reason why a log of unknown length must wait, with the remedy. `is_accepted` is whether an
 /// operator has accepted the loss.
 pub(crate) fn wait_reason(verdicts: &[WitnessVerdict], quorum: usize, is_accepted: bool) -> Option<String> {

@@ -11,7 +11,7 @@ use bowline_event_log::CheckpointLog;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_projection::LeaderElection;
 use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait, parse_secrets_key};
-use bowline_store::continuity::CarryOverTable;
+use bowline_store::continuity::RestoreRule;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError, SubsystemTasks,
 };
@@ -65,8 +65,14 @@ impl Subsystem for CheckpointsSubsystem {
         self.config.problems()
     }
 
-    fn carried_tables(&self) -> &'static [CarryOverTable] {
-        carry::TABLES
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[
+            RestoreRule::Carried(
+                &["checkpoint_logs", "checkpoint_keys", "checkpoint_entries"],
+                carry::TABLES,
+            ),
+            RestoreRule::Rewound(&["checkpoint_cursors"]),
+        ]
     }
 
     fn openapi_fragment(&self) -> Option<OpenApiFragment> {

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Protect events from erasure with legal holds
     #[command(subcommand)]
     Holds(holds::Command),
-    /// Rewrite the SQLite database without its deleted data; pauses writes
+    /// Rewrite the database without its deleted data; pauses writes, and on PostgreSQL reads
     Compact,
 }
 

@@ -8,6 +8,7 @@ use axum::Router;
 use bowline_http::LongPollLimit;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{NamedFinding, ShutdownSignal, async_trait};
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{Migration, StoreError, StoreSnapshot};
 use bowline_subsystem::{
     AuditFault, BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,
@@ -47,6 +48,11 @@ impl Subsystem for ConsumerSubsystem {
 
     fn migrations(&self) -> &'static [Migration] {
         tables::MIGRATIONS.migrations
+    }
+
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        // A consumer is a position, and reading needs an API key.
+        &[RestoreRule::Rewound(&["consumers"])]
     }
 
     fn openapi_fragment(&self) -> Option<OpenApiFragment> {

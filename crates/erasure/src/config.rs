@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// The MiB of live SQLite data up to which an erasure compacts the database, which pauses writes. Above it, erasures wait
-    /// for `bowline compact`.
+    /// for `bowline compact`. On PostgreSQL, the limit is an eighth of this, and larger erasures complete without a compaction.
     pub compact_mib_max: u64,
 }
 

@@ -41,6 +41,9 @@ pub(crate) struct ErasurePlan {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) summaries: BTreeMap<Uuid, Value>,
     pub(crate) next: Option<u64>,
+    /// Whether the database was rewritten before the request completed.
+    #[serde(default)]
+    pub(crate) is_compacted: bool,
 }
 
 impl ErasurePlan {

@@ -12,7 +12,7 @@ use bowline_archive::Archiver;
 use bowline_causation::AutomationRegistry;
 use bowline_store::erasures::{self, ErasureSaveOutcome, ErasureStage, StoredErasureRequest};
 use bowline_store::{Engine, StoreError};
-use bowline_types::{EngineKind, StreamId};
+use bowline_types::StreamId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -129,10 +129,7 @@ impl ErasureReconciler {
                         Box::pin(self.record_unreferenced_files(stream, &mut details)).await?;
                     }
                     rewritten?;
-                    let stage = match engine.kind() {
-                        EngineKind::Sqlite => ErasureStage::Compaction,
-                        EngineKind::Postgres => ErasureStage::Complete,
-                    };
+                    let stage = ErasureStage::Compaction;
                     erasures::save(
                         &engine,
                         StoredErasureRequest { stage, details: details.to_json()?, ..request },

@@ -34,6 +34,10 @@ pub struct ErasureStatus {
     pub rejected_events: u64,
     /// If the entity has further events, the `from` value of the next request.
     pub next_from: Option<u64>,
+    /// Where the database server still has the data of a complete erasure, although no query returns it.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub remaining_copies: Vec<String>,
 }
 
 /// An event that an erasure concerns.

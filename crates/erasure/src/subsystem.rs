@@ -8,7 +8,7 @@ use axum::Router;
 use bowline_archive::Archiver;
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{CheckFinding, Fact, HealthCheck, NamedFinding, async_trait};
-use bowline_store::continuity::CarryOverTable;
+use bowline_store::continuity::RestoreRule;
 use bowline_subsystem::{
     BuiltSubsystem, CheckContext, CheckName, Subsystem, SubsystemDependencies, SubsystemError,
 };
@@ -53,8 +53,11 @@ impl Subsystem for ErasureSubsystem {
         )
     }
 
-    fn carried_tables(&self) -> &'static [CarryOverTable] {
-        carry::TABLES
+    fn restore_rules(&self) -> &'static [RestoreRule] {
+        &[RestoreRule::Carried(
+            &["erasure_requests", "erased_events", "legal_holds", "released_holds"],
+            carry::TABLES,
+        )]
     }
 
     fn checks(&self) -> Vec<CheckName> {

@@ -104,7 +104,7 @@ pub(crate) struct AutoCommitter {
 impl AutoCommitter {
     /// Makes the commitments that are due and reports the uncommitted events, until the shutdown begins.
     pub(crate) async fn run(self, shutdown: ShutdownSignal) -> Result<(), crate::Error> {
-        let idle = self.policy.auto == AutoCommit::Off;
+        let idle = !self.policy.auto.is_on();
         let (pause, wait) =
             if idle { (LAG_PERIOD, Duration::ZERO) } else { (self.poll.min(PASS_INTERVAL_MIN), self.poll) };
         let mut grown = self.store.tail().watch_any();
@@ -274,7 +274,7 @@ impl AutoCommitter {
     fn may_be_due(&self, pending: &UncommittedStream) -> bool {
         let is_ripe = pending.uncommitted() >= self.policy.events
             || pending.oldest_uncommitted_at.is_none_or(|since| self.is_old(since));
-        self.policy.auto != AutoCommit::Off && !pending.is_client_committed && is_ripe
+        self.policy.auto.is_on() && !pending.is_client_committed && is_ripe
     }
 
     fn is_old(&self, since: Timestamp) -> bool {

@@ -67,8 +67,10 @@ pub enum SecurityProfile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum AutoCommit {
-    /// Never: clients request their commitments.
+    /// As `unclaimed` if the node has witnesses, which see only commitments; otherwise as `off`.
     #[default]
+    Witnessed,
+    /// Never: clients request their commitments.
     Off,
     /// Every stream in which no client has requested a commitment.
     Unclaimed,
@@ -76,11 +78,19 @@ pub enum AutoCommit {
     All,
 }
 
+impl AutoCommit {
+    /// Whether any stream is committed. The node replaces [`Self::Witnessed`] if it has witnesses.
+    pub(crate) fn is_on(self) -> bool {
+        matches!(self, Self::Unclaimed | Self::All)
+    }
+}
+
 /// Triggers of an automatic commitment: a count or an age, whichever comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CommitmentPolicy {
-    /// The streams with automatic commitments.
+    /// The streams with automatic commitments: `off`, `unclaimed`, `all`, or `witnessed`, which is `unclaimed` on a node with
+    /// witnesses and `off` on others.
     pub auto: AutoCommit,
     /// The number of uncommitted events that triggers a commitment.
     pub events: u64,
@@ -90,7 +100,7 @@ pub struct CommitmentPolicy {
 
 impl Default for CommitmentPolicy {
     fn default() -> Self {
-        Self { auto: AutoCommit::Off, events: 10_000, age_secs: 60 }
+        Self { auto: AutoCommit::default(), events: 10_000, age_secs: 60 }
     }
 }
 

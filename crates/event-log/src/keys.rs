@@ -51,6 +51,8 @@ pub(crate) struct CachedAgentKey {
     pub(crate) ml_dsa: Option<MlDsaPublicKey>,
     /// The policy of the key's agent.
     pub(crate) policy: Option<AgentPolicy>,
+    /// The tenant's stores that wait for the rest of an import.
+    pub(crate) importing_stores: Vec<bowline_types::StoreId>,
     small_table: OnceLock<PreparedKey>,
     large_table: OnceLock<PreparedKey>,
     uses: AtomicU32,
@@ -213,6 +215,7 @@ impl AgentKeyCache {
         let key = Arc::new(CachedAgentKey {
             ml_dsa,
             policy,
+            importing_stores: bowline_store::imported_streams::behind(&engine, tenant_id).await?,
             record,
             public_key,
             small_table: OnceLock::new(),
@@ -279,6 +282,7 @@ mod tests {
             epoch: 0,
             ml_dsa: None,
             policy: None,
+            importing_stores: Vec::new(),
             table_slots: Arc::clone(table_slots),
         }
     }

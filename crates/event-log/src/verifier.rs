@@ -116,6 +116,11 @@ impl BatchVerificationKeys {
             BatchSigner::Client(_) if self.requires_version_2 && !envelope.signs_controls() => {
                 Err(Rejection::UnsupportedVersion { found: 1 })
             }
+            BatchSigner::Client(_) if key.importing_stores.contains(&envelope.stream.store_id) => {
+                let problem =
+                    "the import of this stream is incomplete, and its next sequence numbers are taken";
+                Err(Rejection::policy_violation(problem.to_owned()))
+            }
             BatchSigner::Client(_) => {
                 policy::check_profile(self.security_profile, envelope)?;
                 key.policy.as_ref().map_or(Ok(()), |rules| policy::check(rules, envelope))

@@ -27,17 +27,28 @@ pub struct AuditAction {
 }
 
 /// The actions that a database rewind (a return to an earlier state) must not undo.
-const REWIND_PROTECTED_ACTIONS: [&str; 10] = [
+const REWIND_PROTECTED_ACTIONS: &[&str] = &[
     "action.deleted",
     "action.set",
     "action.settings_changed",
     "agent_key.changed",
     "agent_key.revoked",
     "agent_key.rotated",
+    "agent_policy.changed",
     "api_key.revoked",
+    "endpoint.changed",
+    "endpoint.deleted",
+    "endpoint.disabled",
+    "endpoint.secret_rotated",
     "erasure.requested",
+    "inbound_source.deleted",
+    "inbound_source.set",
     "legal_hold.placed",
     "legal_hold.released",
+    "story.cancelled",
+    "trigger.changed",
+    "trigger.deleted",
+    "trigger.disabled",
 ];
 
 impl Principal {
@@ -46,8 +57,7 @@ impl Principal {
         if let Some(person) = &self.person {
             return format!("user {person}");
         }
-        if let Some(key) = self.api_keys.last() {
-            let prefix: String = key.key_hash.to_string().chars().take(KEY_PREFIX_CHARS).collect();
+        if let Some(prefix) = self.api_key_prefix() {
             return format!("API key {prefix}");
         }
         match (self.agent_id, self.tenant_id) {
@@ -55,6 +65,11 @@ impl Principal {
             (None, TenantId::NIL) => "administrator".to_owned(),
             (None, tenant) => format!("tenant {tenant}"),
         }
+    }
+
+    /// The beginning of the hash of the API key that was presented, if one was.
+    pub fn api_key_prefix(&self) -> Option<String> {
+        Some(self.api_keys.last()?.key_hash.to_string().chars().take(KEY_PREFIX_CHARS).collect())
     }
 
     /// Writes an action of this principal into the audit log. For an action in `REWIND_PROTECTED_ACTIONS`, it first waits

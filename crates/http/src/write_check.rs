@@ -10,6 +10,8 @@ use utoipa::ToSchema;
 pub struct WriteCheck {
     /// The quotas that apply to the write.
     pub quotas: Vec<QuotaDemand>,
+    /// Whether the write changes a source's secret, or the `config` of an action or endpoint, including its secrets.
+    pub changes_settings: bool,
 }
 
 /// What a write needs of one quota. It fits if `required` is 0, or at most `available` minus the `consumed` of earlier writes.

@@ -76,6 +76,8 @@ struct SequencerFile {
 impl DataFolder {
     /// The command line's default organization and store. It is not a secret, but is backed up with the key files.
     pub const CLI_DEFAULTS_FILE: &str = "cli.json";
+    /// The key that decrypts the key files in a backup without recipients.
+    pub const RECOVERY_KEY_FILE: &str = "recovery.key";
     /// The folder for the backup before an upgrade, unless the settings name a destination.
     pub const UPGRADE_BACKUPS_FOLDER: &str = "pre-upgrade";
 
@@ -84,6 +86,11 @@ impl DataFolder {
         let of_parts = default_subsystems().iter().flat_map(|part| part.key_files());
         let left_out = optional::omitted_subsystems().flat_map(|part| part.key_files);
         [SEQUENCER_FILE, ADMIN_FILE, ROTATED_FILE].into_iter().chain(of_parts.chain(left_out).copied())
+    }
+
+    /// The files that a backup may have besides the store and the subsystems' folders.
+    pub(crate) fn backed_up_files() -> impl Iterator<Item = &'static str> {
+        Self::key_files().chain([Self::CLI_DEFAULTS_FILE, Self::RECOVERY_KEY_FILE])
     }
 
     /// Writes a key file unless the folder already has one with that name. Returns whether it was written.
@@ -206,6 +213,13 @@ impl KeyFiles for DataFolder {
                 KeyFileError { path, problem: "the data folder is in use by another node".to_owned() }
             }
         })
+    }
+}
+
+impl Config {
+    /// Whether the settings or the environment supply the secrets key.
+    pub fn supplies_secrets_key(&self) -> bool {
+        configured_secrets_key(self).is_some()
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use age::stream::{StreamReader, StreamWriter};
@@ -81,7 +81,7 @@ fn parse_recipient(text: &str) -> Option<Arc<dyn Recipient + Send + Sync>> {
 
 /// The private keys of an identity file.
 #[derive(Clone)]
-pub(crate) struct AgeIdentities(Arc<[Box<dyn Identity + Send + Sync>]>);
+pub(crate) struct AgeIdentities(Arc<[Arc<dyn Identity + Send + Sync>]>);
 
 impl AgeIdentities {
     /// Reads a file in the format of `age-keygen`, with at least one key.
@@ -93,9 +93,18 @@ impl AgeIdentities {
             if keys.is_empty() {
                 return Err(io::Error::other("it contains no key"));
             }
-            Ok(Self(keys.into()))
+            Ok(Self(keys.into_iter().map(Arc::from).collect()))
         };
         read().map_err(|error| format!("cannot read the identity file {}: {error}", path.display()))
+    }
+
+    /// Reads the keys of those files that exist.
+    pub(crate) fn read_existing(paths: &[PathBuf]) -> Result<Self, String> {
+        let mut keys = Vec::new();
+        for path in paths.iter().filter(|path| path.exists()) {
+            keys.extend(Self::read(path)?.0.iter().cloned());
+        }
+        Ok(Self(keys.into()))
     }
 
     /// Decrypts a complete age file. The error's kind is `PermissionDenied` if no key matches.
@@ -225,7 +234,7 @@ mod tests {
     fn files_are_decrypted_in_pieces_and_truncation_is_detected() {
         let key = age::pq::Identity::generate();
         let recipients = AgeRecipients::parse(&[key.to_public().to_string()]).unwrap();
-        let key: Box<dyn Identity + Send + Sync> = Box::new(key);
+        let key: Arc<dyn Identity + Send + Sync> = Arc::new(key);
         let identities = AgeIdentities(vec![key].into());
         for length in [0_u32, 65_536, 400_000] {
             let plaintext: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();

@@ -35,11 +35,11 @@ pub use audit::{
 };
 pub use backup::{
     BackupDestinationOptions, BackupError, BackupFile, BackupFileRole, BackupId, BackupManifest,
-    BackupSource, BackupStorageLocation, BackupStreamHead, BackupVerifyOptions, CreateBackupOptions,
-    RestoreDestination, RestoreOptions, RestoreReport, RestoreStep, RestoreStepCallback, RestoredSubsystem,
-    RetryingS3Bucket, SubsystemBackupStatus, SubsystemFileSource, VerifiedBackup, audit_files, create_backup,
-    create_backup_until, list as list_backups, newest as newest_backup, prune as prune_backups,
-    restore_backup, restore_member_backup, verify_backup,
+    BackupPruneScope, BackupSource, BackupStorageLocation, BackupStreamHead, BackupVerifyOptions,
+    CreateBackupOptions, RestoreDestination, RestoreOptions, RestoreReport, RestoreStep, RestoreStepCallback,
+    RestoredSubsystem, RetryingS3Bucket, SubsystemBackupStatus, SubsystemFileSource, VerifiedBackup,
+    audit_files, create_backup, create_backup_until, list as list_backups, newest as newest_backup,
+    prune as prune_backups, restore_backup, restore_member_backup, verify_backup,
 };
 pub use bowline_gateway::listen_address;
 pub use bowline_subsystem::ProcessRole;
@@ -52,8 +52,9 @@ pub use config::{
 };
 #[cfg(feature = "agents")]
 pub use config::{CaxtonOverrides, SettingDrift, expand_variables, read_tables};
+pub use continuity::restore_rules;
 pub use data::{DataFolder, DataFolderError};
-pub use node::{Error, Node, NodeCore, NodeCoreResources, RunningNode};
+pub use node::{Error, Node, NodeCore, NodeCoreResources, RunningNode, local_sequencer_keys};
 pub use store::{StoreOpenError, open_store};
 pub use subsystem_list::{
     NetworkOverrides, default_subsystems, openapi_json, schema, schema_of, subsystems_with_network,

@@ -143,7 +143,7 @@ pub(crate) const OPTIONAL: &[OptionalSubsystem] = &[
         is_built: TRIGGERS,
         sections: &["triggers"],
         role: Some(ProcessRole { name: "triggers", application_name: "event-processor" }),
-        migrations: &[12, 20, 29, 34, 37, 48, 54, 75, 94],
+        migrations: &[12, 20, 29, 34, 37, 48, 54, 75, 94, 98, 99],
         key_files: &[],
         has_files: false,
     },

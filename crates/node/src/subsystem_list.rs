@@ -191,6 +191,12 @@ pub fn default_subsystems() -> &'static [Box<dyn Subsystem>] {
     DEFAULT_SUBSYSTEMS.get_or_init(|| configured_subsystems(&Config::default()))
 }
 
+/// The columns of the event log and of all subsystems whose values can be checked for damage.
+pub(crate) fn encoded_columns() -> Vec<bowline_store::EncodedColumn> {
+    let of_subsystems = default_subsystems().iter().flat_map(|subsystem| subsystem.encoded_columns());
+    bowline_store::EncodedColumn::EVENT_LOG_COLUMNS.iter().chain(of_subsystems).copied().collect()
+}
+
 /// Returns the schema of the event log and of this binary's subsystems. A database may also contain the
 /// tables of omitted subsystems.
 pub fn schema() -> DatabaseSchema {

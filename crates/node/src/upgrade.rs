@@ -149,8 +149,9 @@ impl Upgrade<'_> {
                 Some(url) => BackupSource::Postgres(url.clone()),
                 None => BackupSource::Sqlite(data.database()),
             },
-            // As in scheduled backups, keys leave the data folder only encrypted.
-            key_folder: (!recipients.is_empty()).then(|| config.data.clone()),
+            data: config.data.clone(),
+            has_clear_keys: false,
+            is_scheduled: false,
             files: Some(SubsystemFileSource::Own { parts, data: config.data.clone() }),
             recipients,
             now: SystemClock.now(),

@@ -124,6 +124,7 @@ pub mod continuity;
 pub mod entities;
 pub mod erasures;
 pub mod history;
+pub mod imported_streams;
 pub mod key_bundles;
 pub mod key_rotations;
 pub mod key_successions;

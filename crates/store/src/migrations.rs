@@ -107,6 +107,7 @@ const EVENT_LOG_MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         91 "0091_checkpoint_log_min_75",
         92 "0092_feature_level_4_min_75",
         96 "0096_storage_level_5",
+        100 "0100_lasting_changes_min_96",
     ],
 };
 

@@ -6,8 +6,12 @@
 use bowline_types::{AgentId, TenantId};
 use serde::{Deserialize, Serialize};
 
+use crate::continuity::{CarryOverTable, ContinuityEntry, LastingChange};
 use crate::sql::sql;
 use crate::{AGENT_RECORDS_MAX, ChangeKind, Engine, StoreError};
+
+/// The latest policy of each agent, which applies after a restore too.
+pub const CARRIED: CarryOverTable = crate::lasting_changes!("agent_policy");
 
 /// What one agent may append. A rule is an exact type, or a prefix followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,11 +51,37 @@ pub async fn put(
     agent_id: AgentId,
     policy: &AgentPolicy,
 ) -> Result<bool, StoreError> {
+    write(engine, agent_id, policy, LastingChange::new(tenant_id, agent_id, policy)).await
+}
+
+/// Applies a policy that was set after the restored state.
+pub async fn carry_over(engine: &Engine, entry: &ContinuityEntry) -> Result<(), StoreError> {
+    let Some(change) = LastingChange::if_lost(engine, CARRIED, entry).await? else { return Ok(()) };
+    let agent_id = change.name.parse().map_err(StoreError::damaged)?;
+    write(engine, agent_id, &change.value()?, change).await.map(drop)
+}
+
+async fn write(
+    engine: &Engine,
+    agent_id: AgentId,
+    policy: &AgentPolicy,
+    change: LastingChange,
+) -> Result<bool, StoreError> {
+    let tenant_id = change.tenant_id;
     let json = serde_json::to_string(policy).map_err(|error| StoreError::Internal(error.to_string()))?;
     let upsert = sql("INSERT INTO agent_policies (tenant_id, agent_id, policy)
          SELECT $1, $2, $3 WHERE EXISTS (SELECT 1 FROM agent_policies WHERE tenant_id = $1 AND agent_id = $2)
              OR (SELECT count(*) FROM agent_policies WHERE tenant_id = $1) < $4
          ON CONFLICT (tenant_id, agent_id) DO UPDATE SET policy = excluded.policy");
     let upsert = upsert.bind(tenant_id).bind(agent_id).bind(json).bind(AGENT_RECORDS_MAX);
-    Ok(upsert.change_and_raise_epoch(engine, ChangeKind::AGENT_KEYS).await? > 0)
+    let written = engine.transact(move |tx| {
+        Box::pin(async move {
+            if upsert.execute(tx).await? == 0 {
+                return Ok(false);
+            }
+            tx.raise_epoch(ChangeKind::AGENT_KEYS);
+            change.record(tx, CARRIED).await.map(|()| true)
+        })
+    });
+    written.await
 }

@@ -76,6 +76,9 @@ pub enum SubsystemError {
     /// The subsystem needs a port that no other subsystem provides.
     #[error(transparent)]
     Port(#[from] PortError),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] bowline_store::StoreError),
 }
 
 /// The two groups in which a subsystem's tasks run. They are stopped one after the other when the node shuts

@@ -1,6 +1,6 @@
 //! Carry-over preserves the restrictions of a subsystem that a restore or a rewind must not undo.
 //!
-//! The node copies the subsystem's [`Subsystem::carried_tables`](crate::Subsystem::carried_tables), and
+//! The node copies the subsystem's carried tables ([`Subsystem::restore_rules`](crate::Subsystem::restore_rules)), and
 //! reapplies their entries before it serves requests.
 
 use bowline_runtime::async_trait;
@@ -14,7 +14,8 @@ pub trait CarryOverHandler: std::fmt::Debug + Send + Sync {
     /// The tables, in the order in which they are applied.
     fn tables(&self) -> &'static [CarryOverTable];
 
-    /// Applies one entry. It MUST be idempotent, MUST ignore an entry that is older than the database, and MUST grant nothing.
+    /// Applies one entry. It MUST be idempotent, MUST ignore an entry that is older than the database, and MUST grant nothing
+    /// that the lost history did not.
     async fn apply(&self, kind: &str, entry: &ContinuityEntry) -> Result<(), StoreError>;
 
     /// Applies a page of entries.

@@ -19,7 +19,7 @@ use std::fmt::Debug;
 
 use bowline_http::openapi::OpenApiFragment;
 use bowline_runtime::{NamedFinding, async_trait};
-use bowline_store::continuity::CarryOverTable;
+use bowline_store::continuity::RestoreRule;
 use bowline_store::{EncodedColumn, Migration, StoreError, StoreSnapshot};
 use bowline_types::{StoreId, StreamId};
 
@@ -63,8 +63,8 @@ pub trait Subsystem: Debug + Send + Sync {
         &[]
     }
 
-    /// The rows that a restore must not undo. [`BuiltSubsystem::carry_over`] applies them.
-    fn carried_tables(&self) -> &'static [CarryOverTable] {
+    /// What a restore does to each of its tables. [`BuiltSubsystem::carry_over`] applies what is carried over.
+    fn restore_rules(&self) -> &'static [RestoreRule] {
         &[]
     }
 

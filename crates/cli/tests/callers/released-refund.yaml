@@ -3,7 +3,8 @@ actions:
   - name: refund
     description: Refunds an order. Amounts above 100 wait for a person's approval.
     action_type: rest
-    config: {url: "${PAY_URL}/refunds", headers: {Authorization: "Bearer ${PAY_KEY}"}}
+    secrets: {key: "${PAY_KEY}"}
+    config: {url: "${PAY_URL}/refunds", headers: {Authorization: "Bearer {{ secrets.key }}"}}
     input_schema:
       type: object
       required: [order, amount]

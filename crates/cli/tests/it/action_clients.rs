@@ -37,8 +37,8 @@ mod external {
 
 pub(crate) const CALLER_SCRIPTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/callers");
 const SETTINGS: &str = include_str!("../../../../examples/refund/node.yaml");
-/// The file that `bowline init` wrote in version 0.4.0, which must keep working. The README test runs the
-/// current file.
+/// The file that `bowline init` wrote in version 0.4.0, with the `secrets` that the changelog asks for. The README test
+/// runs the current file.
 const RELEASED_FILE: &str = include_str!("../callers/released-refund.yaml");
 const PASSWORD: &str = "at least twelve characters";
 const PAY_KEY: &str = "the-payment-providers-key";
@@ -298,7 +298,7 @@ pub(crate) async fn an_mcp_action_sends_each_call_once(site: Arc<TestEnvironment
     let settings = format!("approvals: {{enabled: true}}\ntriggers: {{delivery: {delivery}}}\n");
     let project = RefundTestProject::start(&site, &settings).await;
     let action = json!({
-        "name": "sum", "action_type": "mcp", "callers": ["client:*"],
+        "name": "sum", "action_type": "mcp", "secrets": {}, "callers": ["client:*"],
         "config": {"command": "sh", "args": [recorder, server, log], "tool_name": "get-sum", "max_attempts": 3, "timeout_ms": 60_000},
         "approval": {"workflow": "Refund", "when": {"field": "a", "op": "gt", "value": 100}},
     });

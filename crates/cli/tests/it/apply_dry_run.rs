@@ -108,7 +108,8 @@ fn source(name: &str) -> Value {
 }
 
 fn action(name: &str) -> Value {
-    with_field(with_field(append_action(), "name", json!(name)), "callers", json!(["client:*"]))
+    let action = with_field(with_field(append_action(), "name", json!(name)), "secrets", json!({}));
+    with_field(action, "callers", json!(["client:*"]))
 }
 
 fn agent(name: &str, module: &str, manifest: &Value) -> Value {

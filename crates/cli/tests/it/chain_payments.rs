@@ -123,7 +123,7 @@ pub(crate) async fn story_reports_rejected_bridge_write_as_problem(site: Arc<Tes
     network.0.inject_fault(SimulatorFault::new(FaultKind::Reject, "submit", 1));
     let api = AgentTestOrganization::create(&node).api;
     let outsider = AgentTestOrganization::create(&node).api;
-    let action = json!({ "action_type": "call_contract", "config": { "contract": PAYER, "entry": "tip" }, "callers": ["client:*"] });
+    let action = json!({ "action_type": "call_contract", "config": { "contract": PAYER, "entry": "tip" }, "secrets": {}, "callers": ["client:*"] });
     let defined = api.request("PUT", "/api/v1/actions/tip", action.to_string()).await;
     assert!(defined.status < 300, "{}", defined.text);
     let call = api

@@ -74,7 +74,8 @@ impl PermissionTestTenant {
         let of_tenant = api.with_header("x-organization-id", &tenant_id.to_string());
         let trigger = of_tenant.post("/api/v1/triggers", trigger().to_string()).await.body()["data"].clone();
         let endpoint = of_tenant.post("/api/v1/endpoints", endpoint().to_string()).await.body();
-        let action = json!({"action_type": "rest", "config": {"url": closed_url()}, "callers": []});
+        let action =
+            json!({"action_type": "rest", "config": {"url": closed_url()}, "secrets": {}, "callers": []});
         assert_eq!(of_tenant.request("PUT", "/api/v1/actions/refund", action.to_string()).await.status, 200);
         // This commits the journal, which a read-only credential cannot do.
         assert_eq!(of_tenant.post("/api/v1/audits", "{}").await.status, 200);
@@ -246,7 +247,7 @@ impl PermissionTestTenant {
                 json!({"format": "github", "secret": JWT_SECRET})
             }
             ("PUT", "/api/v1/actions/{name}") | (_, "/api/v1/actions/{name}/check") => json!({
-                "action_type": "append_event", "config": {"event_type": "e", "entity_type": "t", "entity_id": "1"}, "callers": ["client:*"]}),
+                "action_type": "append_event", "config": {"event_type": "e", "entity_type": "t", "entity_id": "1"}, "secrets": {}, "callers": ["client:*"]}),
             (_, "/api/v1/mcp-servers/{name}/plan") => json!({"url": closed_url(), "callers": []}),
             (_, "/api/v1/actions/{name}/calls") => json!({"arguments": {}, "idempotency_key": "k"}),
             (_, "/api/v1/calls/{id}/resolve") => json!({"as": "failed", "reason": "a test"}),

@@ -58,7 +58,7 @@ impl StoryTestOrganization {
             "name": "refund", "action_type": "rest", "config": { "url": org.receiver.url("/refunds") },
             "input_schema": { "type": "object", "properties": { "amount": { "type": "number" } }, "additionalProperties": false },
             "approval": { "workflow": "Review", "when": { "field": "amount", "op": "gt", "value": 100 } },
-            "callers": ["client:*", "agent:clerk"],
+            "secrets": {}, "callers": ["client:*", "agent:clerk"],
         });
         let person = json!({ "login": "reviewer", "password": "test-only-password", "name": "Reviewer", "roles": ["APPROVER"] });
         org.post("/approvals/api/v1/users", person).await;

@@ -178,7 +178,7 @@ async fn loading_a_dump_restores_its_keys(site: Arc<TestEnvironment>) {
 }
 
 async fn newer_tables_left_after_loading_an_older_dump_are_set_aside(site: Arc<TestEnvironment>) {
-    let action = json!({ "action_type": "rest", "config": { "url": closed_url() }, "callers": ["client:*"] });
+    let action = json!({ "action_type": "rest", "config": { "url": closed_url() }, "secrets": {}, "callers": ["client:*"] });
     // Select the releases that have neither named actions nor epochs.
     for release in releases().iter().filter(|release| !release.join("postgres/actions").exists()) {
         site.start_unmigrated().await;

@@ -61,7 +61,10 @@ class Organization:
         return self.site.cli(*words, "--organization", self.id, **options)
 
     def apply(self, **sections):
-        file = self.site.folder / f"{self.id}.json"
+        """Applies a file of its own, which leaves the resources of earlier calls enabled."""
+        if "actions" in sections:
+            sections["actions"] = [{"secrets": {}, **one} for one in sections["actions"]]
+        file = self.site.folder / f"{self.id}.{uuid.uuid4()}.json"
         file.write_text(json.dumps(sections))
         return self.cli("apply", "-f", file)
 

@@ -191,6 +191,11 @@ async fn erase_selection(context: &CommandContext, options: EraseOptions) -> Com
         "erased {}; older backups, copies of the archive and whatever a restore left behind still contain the data",
         summary(&requests).unwrap_or(what)
     ));
+    let copies: std::collections::BTreeSet<_> =
+        requests.iter().flat_map(|request| &request.remaining_copies).collect();
+    for place in copies {
+        output::print_message(&format!("it also remains in {}", output::sanitize(place, usize::MAX)));
+    }
     Ok(CommandExitCode::Done)
 }
 

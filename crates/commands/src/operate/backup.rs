@@ -40,7 +40,7 @@ pub(crate) enum Command {
     Verify(verify::Options),
     /// Restore the store from a backup
     Restore(restore::Options),
-    /// Remove all but the newest backups
+    /// Remove all but the newest backups of each installation
     Prune(keep::PruneOptions),
 }
 
@@ -138,6 +138,11 @@ pub(crate) fn to_failure(error: BackupError) -> CommandError {
         BackupError::Identity(_) => {
             (CommandExitCode::Usage, "pass the private key of one of its recipients with --identity FILE")
         }
+        BackupError::RecoveryKey { .. } => (
+            CommandExitCode::Usage,
+            "pass your copy of the data folder's recovery.key with --identity FILE; if it is lost, see Total loss in \
+             docs/operations/backups.md",
+        ),
         BackupError::Newer(_) => (CommandExitCode::No, UPGRADE_HINT),
         BackupError::Store(StoreError::NewerSchema { .. }) => (CommandExitCode::Usage, UPGRADE_HINT),
         BackupError::DamagedStore(_) => (
@@ -212,7 +217,7 @@ fn manifest_json(manifest: &BackupManifest) -> Value {
         "schema_version": manifest.schema_version, "bowline_version": manifest.bowline_version,
         "streams": manifest.streams.len(), "events": manifest.event_count(), "size": manifest.size(),
         "files": manifest.files.len(), "has_keys": manifest.has_keys(), "parts": manifest.parts,
-        "encrypted": manifest.is_encrypted(),
+        "encrypted": manifest.is_encrypted(), "recovery_key": manifest.recovery_key, "scheduled": manifest.is_scheduled,
     })
 }
 

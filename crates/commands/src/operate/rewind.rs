@@ -118,6 +118,9 @@ fn fields(epoch: &LogEpoch) -> Vec<(&'static str, String)> {
     let state = match (epoch.is_recorded, epoch.needs_acceptance) {
         (false, true) => "halted",
         (false, false) => "pending",
+        (true, true) if epoch.holds_effects => {
+            "not accepted; deliveries and calls wait for `bowline rewind accept`"
+        }
         (true, true) => "not accepted",
         (true, false) if is_loss => "accepted",
         (true, false) => "no known loss",

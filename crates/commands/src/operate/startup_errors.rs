@@ -21,7 +21,7 @@ pub fn startup_failure(error: Error) -> CommandError {
         }
         Error::Data(error) => return data_folder_failure(&error),
         Error::Identity(_) => {
-            "supply the original settings or key files, or restore a backup that was created with --include-keys; if the keys are \
+            "supply the original settings or key files, or restore the backup with --identity and its recovery.key; if the keys are \
              lost, start once with BOWLINE_ACCEPT_NEW_KEYS=true (see Total loss in docs/operations/backups.md)"
         }
         Error::Config(_) => "`bowline config check` lists every problem",

@@ -44,7 +44,7 @@ pub(super) async fn compaction(
     Ok(Json(reconciler.progress().manual_compaction.clone()))
 }
 
-/// Start rewriting the SQLite database without its deleted data. Writes wait until it has finished.
+/// Start rewriting the database without its deleted data. Writes wait meanwhile, and on PostgreSQL reads do too.
 #[utoipa::path(post, path = "/api/v1/compaction", operation_id = "start_compaction", tag = "erasure", request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 200, description = "The compaction is queued or running", body = CompactionStatus)))]
 pub(super) async fn compact(

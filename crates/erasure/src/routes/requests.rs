@@ -208,7 +208,16 @@ async fn plan(
     let events = std::mem::take(&mut planner.events);
     let summaries = std::mem::take(&mut planner.summaries);
     Ok((
-        ErasurePlan { reason: new.reason, requested_by, entity, events, rejected_events, summaries, next },
+        ErasurePlan {
+            reason: new.reason,
+            requested_by,
+            entity,
+            events,
+            rejected_events,
+            summaries,
+            next,
+            is_compacted: false,
+        },
         planner,
     ))
 }
@@ -257,6 +266,10 @@ fn status_with_plan(
         }
         ErasureStage::Compaction => Some("ask the node's administrator to run `bowline compact`".to_owned()),
     };
+    let remaining_copies = match request.stage {
+        ErasureStage::Complete => crate::compaction::remaining_copies(&reconciler.engine(), &details),
+        _ => Vec::new(),
+    };
     let (entity_type, entity_id) =
         details.entity.map(|entity| (entity.entity_type, entity.entity_id)).unzip();
     ErasureStatus {
@@ -271,6 +284,7 @@ fn status_with_plan(
         events: details.events,
         rejected_events: details.rejected_events.len() as u64,
         next_from: details.next,
+        remaining_copies,
     }
 }
 
@@ -280,6 +294,7 @@ fn damaged_status(request: &StoredErasureRequest) -> ErasureStatus {
         id: Some(request.id),
         stage: request.stage.as_str().to_owned(),
         problem: Some("the stored request is damaged; contact the node's administrator".to_owned()),
+        remaining_copies: Vec::new(),
         reason: String::new(),
         requested_by: String::new(),
         requested_at: request.requested_at,

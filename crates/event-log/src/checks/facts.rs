@@ -100,6 +100,10 @@ pub struct BackupFacts {
     pub location: String,
     /// When the newest backup finished, or `None` if there are no backups.
     pub newest: Option<Timestamp>,
+    /// Whether it is of an embedded store and has no key files.
+    pub lacks_keys: bool,
+    /// Whether its key files are encrypted to the recovery key.
+    pub needs_recovery_key: bool,
 }
 
 /// The response of `/health/detailed`.

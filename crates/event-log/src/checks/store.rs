@@ -454,6 +454,12 @@ pub(super) fn backups(facts: &EventLogFacts) -> CheckFinding {
         CheckFinding::fail("the newest backup is old", fix)
     } else if age >= threshold::BACKUP_WARN_SECS {
         CheckFinding::warn("the newest backup is older than a day", fix)
+    } else if backup.lacks_keys {
+        CheckFinding::warn("the newest backup has no key files, so it cannot recover a lost machine", fix)
+    } else if backup.needs_recovery_key {
+        CheckFinding::ok(
+            "the newest backup is less than a day old; a new machine also needs your copy of recovery.key",
+        )
     } else {
         CheckFinding::ok("the newest backup is less than a day old")
     };

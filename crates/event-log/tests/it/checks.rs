@@ -342,7 +342,15 @@ fn each_fault_triggers_only_its_check_and_fix() {
         ),
         (
             "backups",
-            EventLogFacts { backup: Ok(BackupFacts { location: "b".to_owned(), newest: None }), ..healthy() },
+            EventLogFacts {
+                backup: Ok(BackupFacts {
+                    location: "b".to_owned(),
+                    newest: None,
+                    lacks_keys: false,
+                    needs_recovery_key: false,
+                }),
+                ..healthy()
+            },
             CheckStatus::Fail,
             "bowline backup create",
         ),
@@ -350,6 +358,8 @@ fn each_fault_triggers_only_its_check_and_fix() {
             "backups",
             EventLogFacts {
                 backup: Ok(BackupFacts {
+                    lacks_keys: false,
+                    needs_recovery_key: false,
                     location: "b".to_owned(),
                     newest: Some(at(NOW - 100_000 * SECOND)),
                 }),

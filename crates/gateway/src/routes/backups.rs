@@ -42,8 +42,8 @@ pub(super) async fn list(
     Ok(Json(BackupList { place: keeper.location().to_owned(), data, work: keeper.current_operation() }))
 }
 
-/// Start a backup of the store and of this process's agents. Nodes continue to accept writes. Secret keys are excluded; use `bowline
-/// backup create --include-keys` to include them.
+/// Start a backup of the store and of this process's agents. Nodes continue to accept writes. The key files are encrypted, to
+/// `backup.recipients` or else to the data folder's `recovery.key`.
 #[utoipa::path(post, path = "/api/v1/backups", operation_id = "create_backup", tag = "operate", request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 202, description = "The backup has started", body = BackupOperation),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` is not set"),

@@ -66,6 +66,9 @@ pub struct LogEpoch {
     pub is_count_complete: bool,
     /// Whether it began with a loss that nobody has accepted.
     pub needs_acceptance: bool,
+    /// Whether deliveries and calls wait until it is accepted, because nothing was carried over.
+    #[serde(default)]
+    pub holds_effects: bool,
     /// Who accepted the loss.
     pub accepted_by: Option<String>,
     /// The earlier epochs that this loss removed from the database, by ID, with the times when they began.
@@ -86,6 +89,7 @@ impl From<ContinuityStatus> for RewindStatus {
         let is_halted = status.is_halted();
         let epochs = status.epochs.into_iter().rev().map(|epoch| LogEpoch {
             needs_acceptance: needs_acceptance(&epoch),
+            holds_effects: epoch.is_holding_effects(),
             id: epoch.id,
             cause: epoch.cause.as_str().to_owned(),
             at: epoch.at,
@@ -114,7 +118,7 @@ pub(crate) async fn status(
     describe(&api, store.as_ref()).await
 }
 
-/// Accept a loss of data. Halted nodes restart, sign restore records and continue. After a restore, this ends the doctor's warning.
+/// Accept a loss of data. Halted nodes restart, sign restore records and continue. After a restore, this ends the doctor's warning and releases held effects.
 #[utoipa::path(post, path = "/api/v1/rewinds/accept", operation_id = "accept_rewind", tag = "operate", request_body = RewindAcceptance, responses(
     (status = 200, description = "The loss is accepted", body = RewindStatus),
     (status = 400, description = "The database has no such epoch")))]

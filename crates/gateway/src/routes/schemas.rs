@@ -142,7 +142,7 @@ pub(super) async fn check(
             QuotaDemand::new("schemas.tenant_bytes_max", config.tenant_bytes_max, bytes)
                 .adding(new.schema_json.len() as u64),
         ];
-        Ok::<_, ApiError>(WriteCheck { quotas })
+        Ok::<_, ApiError>(WriteCheck { quotas, changes_settings: false })
     };
     permit.run_to_completion(work).await?.map(data)
 }

@@ -372,7 +372,28 @@ impl<'s> StoreAuditor<'s> {
             let subject = format!("{} {}", found.kind, found.id);
             self.report.findings.add(StoreAuditFinding { subject, ..finding }.at_sequence_number(found.last));
         }
+        if self.scope.stream.is_none() {
+            self.check_records().await?;
+        }
         self.check_subsystems().await
+    }
+
+    /// Checks that every stored record can be decoded.
+    async fn check_records(&mut self) -> Result<(), StoreError> {
+        for column in crate::subsystem_list::encoded_columns() {
+            let scan = column.scan_snapshot(self.snapshot).await?;
+            if let Some(first) = scan.first_damaged {
+                let found = format!("{} damaged, the first with {} {first}", scan.damaged, column.key);
+                let finding = StoreAuditFinding::new(
+                    AuditFindingKind::Part("record"),
+                    "records that can be decoded",
+                    found,
+                );
+                let subject = format!("{}.{}", column.table, column.column);
+                self.report.findings.add(StoreAuditFinding { subject, ..finding });
+            }
+        }
+        Ok(())
     }
 
     /// Collects the faults that subsystems find in their own tables.

@@ -18,7 +18,7 @@ use super::{
     BackupVerifyOptions, CreateBackupOptions, SubsystemFileSource, create_backup, verify_backup,
 };
 use crate::audit::{AuditReport, AuditScope};
-use crate::config::BackupConfig;
+use crate::config::Config;
 
 /// The maximum number of backups listed.
 const LISTED_MAX: usize = 20;
@@ -31,7 +31,8 @@ pub(crate) struct BackgroundBackups {
     options: BackupDestinationOptions,
     recipients: Vec<String>,
     identity_file: Option<PathBuf>,
-    key_folder: Option<PathBuf>,
+    data: PathBuf,
+    is_scheduled: bool,
     source: BackupSource,
     files: SubsystemFileSource,
     clock: Arc<dyn Clock>,
@@ -41,16 +42,17 @@ pub(crate) struct BackgroundBackups {
 impl BackgroundBackups {
     /// Creates the service for the configured destination, or returns `None` if there is none.
     pub(crate) fn from_config(
-        config: &BackupConfig,
+        config: &Config,
         source: BackupSource,
         files: SubsystemFileSource,
         clock: Arc<dyn Clock>,
     ) -> Option<Self> {
         Some(Self {
-            options: config.destination()?,
-            recipients: config.recipients.clone(),
-            identity_file: config.identity_file.clone(),
-            key_folder: None,
+            options: config.backup.destination()?,
+            recipients: config.backup.recipients.clone(),
+            identity_file: config.backup.identity_file.clone(),
+            data: config.data.clone(),
+            is_scheduled: false,
             source,
             files,
             clock,
@@ -58,9 +60,9 @@ impl BackgroundBackups {
         })
     }
 
-    /// Also backs up the key files of this data folder, provided that backups are encrypted.
-    pub(super) fn with_key_folder(self, data: PathBuf) -> Self {
-        Self { key_folder: (!self.recipients.is_empty()).then_some(data), ..self }
+    /// Marks its backups as scheduled.
+    pub(super) fn scheduled(self) -> Self {
+        Self { is_scheduled: true, ..self }
     }
 
     pub(super) fn destination(&self) -> Result<BackupStorageLocation, BackupError> {
@@ -110,7 +112,9 @@ impl BackgroundBackups {
             let Some(id) = verified else {
                 let options = CreateBackupOptions {
                     source: self.source.clone(),
-                    key_folder: self.key_folder.clone(),
+                    data: self.data.clone(),
+                    has_clear_keys: false,
+                    is_scheduled: self.is_scheduled,
                     recipients: self.recipients.clone(),
                     files: Some(self.files.clone()),
                     now: self.clock.now(),
@@ -122,7 +126,10 @@ impl BackgroundBackups {
                     .iter()
                     .map(|mark| format!("; {}: {}", mark.part, mark.description()))
                     .collect();
-                let summary = format!("it has {} events{}", created.event_count(), parts.concat());
+                let keep = created.prerequisites(&self.data);
+                tracing::info!(component = "backup", id = %created.id, keep, "A backup was created");
+                let summary =
+                    format!("it has {} events{}; keep {keep}", created.event_count(), parts.concat());
                 return Ok((created.id.to_string(), summary));
             };
             // A copy in the system's temporary folder could fill the node's own disk, so use the destination.
@@ -131,8 +138,12 @@ impl BackgroundBackups {
                 BackupStorageLocation::Folder(folder) if self.identity_file.is_none() => Some(folder.clone()),
                 BackupStorageLocation::Folder(_) | BackupStorageLocation::Bucket { .. } => None,
             };
-            let scratch =
-                BackupVerifyOptions { folder, database: None, identity_file: self.identity_file.clone() };
+            let database = match &self.source {
+                BackupSource::Postgres(url) => Some(url.clone()),
+                BackupSource::Sqlite(_) => None,
+            };
+            let identity_file = self.identity_file.clone();
+            let scratch = BackupVerifyOptions { folder, database, identity_file, data: self.data.clone() };
             let scope = AuditScope::default();
             let read = Box::pin(verify_backup(&destination, Some(&id), &scratch, scope, &mut progress)).await;
             let read = read.map_err(|error| error.to_string())?;
@@ -154,10 +165,10 @@ fn summarize_audit(audit: Option<&AuditReport>) -> Result<String, String> {
             Ok(format!("the store in it is intact: {} events", report.events))
         }
         Some(report) => Err(format!("the store in it has {} faults", report.findings.total())),
-        None => Ok(
-            "its files and row counts are verified; `bowline backup verify --scratch-database-url` also checks the store they contain"
-                .to_owned(),
-        ),
+        None => {
+            Err("it is of PostgreSQL, so only `bowline backup verify --scratch-database-url` can open it"
+                .to_owned())
+        }
     }
 }
 

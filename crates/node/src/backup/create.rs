@@ -10,6 +10,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use bowline_store::continuity::{CONTINUITY_SINCE, epochs};
 use bowline_store::{PostgresSnapshot, SqliteSnapshot, StoreError, StoreSnapshot, TableLayout, copy_sqlite};
 use bowline_types::{Secret, Timestamp};
 use futures_util::TryStreamExt;
@@ -20,7 +21,7 @@ use super::manifest::MANIFEST_FILE;
 use super::transfer::{BackupFileWriter, BackupWriteTarget};
 use super::{
     BackupError, BackupFile, BackupFileRole, BackupId, BackupManifest, BackupProgressCallback,
-    BackupStorageLocation, BackupStreamHead,
+    BackupStorageLocation, BackupStreamHead, recovery_key,
 };
 use crate::data::DataFolder;
 use crate::encryption::AgeRecipients;
@@ -46,8 +47,12 @@ pub enum BackupSource {
 pub struct CreateBackupOptions {
     /// The store.
     pub source: BackupSource,
-    /// The data folder whose keys to include, or `None` to omit the keys.
-    pub key_folder: Option<PathBuf>,
+    /// The data folder, whose key files are included.
+    pub data: PathBuf,
+    /// Whether a backup without recipients has its key files in clear, instead of encrypted to the recovery key.
+    pub has_clear_keys: bool,
+    /// Whether the node's schedule creates it, and may therefore prune it.
+    pub is_scheduled: bool,
     /// The source of the files that subsystems keep outside the store. If `None`, the backup does not mention
     /// them.
     pub files: Option<SubsystemFileSource>,
@@ -142,21 +147,8 @@ async fn write_backup(
         }
     };
     manifest.add_subsystem_files(parts, files);
-    if let Some(data) = &options.key_folder {
-        for name in DataFolder::key_files() {
-            manifest.files.extend(write_key(target, &manifest.id, data, name).await?);
-        }
-        let name = DataFolder::CLI_DEFAULTS_FILE;
-        match write_key(target, &manifest.id, data, name).await {
-            // Another user's command may have created the CLI defaults file, and the node does not need it.
-            Err(BackupError::Io { path, cause })
-                if path == data.join(name) && cause.kind() == std::io::ErrorKind::PermissionDenied =>
-            {
-                tracing::warn!(component = "backup", path = %path.display(), "The backup omits an unreadable file");
-            }
-            written => manifest.files.extend(written?),
-        }
-    }
+    manifest.is_scheduled = options.is_scheduled;
+    write_keys(target, options, &mut manifest).await?;
     // The duration of a subsystem's pause is reported to the caller, but is not part of the stored format.
     let mut stored = manifest.clone();
     for mark in &mut stored.parts {
@@ -187,7 +179,7 @@ async fn write_sqlite(
         return Err(BackupError::DamagedStore(damage));
     }
     let mut manifest = BackupManifest::new(id, "sqlite", snapshot.schema_version(), now);
-    manifest.streams = stream_heads(&mut snapshot).await?;
+    describe_store(&mut snapshot, &mut manifest).await?;
     drop(snapshot);
     let all = tokio::fs::metadata(&copy).await.map_err(BackupError::io(&copy))?.len();
     let mut writer = BackupFileWriter::create(target, &manifest.id, DATABASE_ENTRY, false).await?;
@@ -270,7 +262,7 @@ async fn write_postgres(
         return Err(BackupError::NotBuilt { part: missing.name });
     }
     let mut manifest = BackupManifest::new(id, "postgres", snapshot.schema_version(), now);
-    manifest.streams = stream_heads(&mut snapshot).await?;
+    describe_store(&mut snapshot, &mut manifest).await?;
     let mut done = 0;
     for table in snapshot.tables(&schema()).await? {
         let mut count = |bytes| {
@@ -306,6 +298,43 @@ async fn write_table(
     writer.finish(BackupFileRole::Table { table: table.name, columns: table.columns, rows }).await
 }
 
+async fn write_keys(
+    target: &BackupWriteTarget<'_>,
+    options: &CreateBackupOptions,
+    manifest: &mut BackupManifest,
+) -> Result<(), BackupError> {
+    let data = &options.data;
+    let mut names: Vec<_> =
+        DataFolder::key_files().filter(|name| data.join(name).try_exists().unwrap_or(true)).collect();
+    let mut recipients = target.recipients.clone();
+    if recipients.is_empty() && !options.has_clear_keys {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let public_key = recovery_key::public_key(data)?;
+        recipients =
+            AgeRecipients::parse(std::slice::from_ref(&public_key)).map_err(BackupError::Recipients)?;
+        manifest.recovery_key = Some(public_key);
+        // A restore puts it back, so that the operator's copy also opens later backups.
+        names.push(DataFolder::RECOVERY_KEY_FILE);
+    }
+    let target = BackupWriteTarget { destination: target.destination, recipients };
+    for name in names {
+        manifest.files.extend(write_key(&target, &manifest.id, data, name).await?);
+    }
+    let name = DataFolder::CLI_DEFAULTS_FILE;
+    match write_key(&target, &manifest.id, data, name).await {
+        // Another user's command may have created the CLI defaults file, and the node does not need it.
+        Err(BackupError::Io { path, cause })
+            if path == data.join(name) && cause.kind() == std::io::ErrorKind::PermissionDenied =>
+        {
+            tracing::warn!(component = "backup", path = %path.display(), "The backup omits an unreadable file");
+        }
+        written => manifest.files.extend(written?),
+    }
+    Ok(())
+}
+
 async fn write_key(
     target: &BackupWriteTarget<'_>,
     id: &BackupId,
@@ -325,6 +354,18 @@ async fn write_key(
     let mut writer = BackupFileWriter::create(target, id, &format!("{name}.gz"), true).await?;
     writer.write(&bytes).await?;
     writer.finish(BackupFileRole::Key).await.map(Some)
+}
+
+async fn describe_store(
+    snapshot: &mut dyn StoreSnapshot,
+    manifest: &mut BackupManifest,
+) -> Result<(), StoreError> {
+    manifest.streams = stream_heads(snapshot).await?;
+    if snapshot.schema_version() >= CONTINUITY_SINCE {
+        manifest.installation =
+            epochs::status_in_snapshot(snapshot).await?.epochs.first().map(|epoch| epoch.id);
+    }
+    Ok(())
 }
 
 /// The head and last state root of every stream.

@@ -102,6 +102,16 @@ pub enum BackupError {
     /// The identity for an encrypted backup is missing, unreadable or wrong.
     #[error("the backup is encrypted: {0}")]
     Identity(String),
+    /// The backup's key files are needed, and their recovery key is not available.
+    #[error(
+        "the backup's key files are encrypted to the recovery key {public_key}, which is not in {searched}"
+    )]
+    RecoveryKey {
+        /// The public half of that key.
+        public_key: String,
+        /// The files that were tried.
+        searched: String,
+    },
     /// The caller cancelled the backup.
     #[error("the backup was interrupted")]
     Interrupted,

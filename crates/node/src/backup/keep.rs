@@ -3,8 +3,11 @@
 //! A backup exists only if it has a manifest. A folder without one is never listed, and is removed once it is
 //! too old to be still in progress.
 
+use std::collections::HashMap;
+
 use bowline_types::Timestamp;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use uuid::Uuid;
 
 use super::manifest::MANIFEST_FILE;
 use super::{BackupError, BackupId, BackupManifest, BackupStorageLocation};
@@ -69,34 +72,69 @@ pub(super) async fn map_newest<T>(
     Ok(found)
 }
 
-/// Removes all but the `keep` newest backups, and unfinished backups that were started more than a day before
-/// `now`. Returns the removed IDs.
+/// The backups that pruning may remove.
+#[derive(Debug, Clone, Copy)]
+pub enum BackupPruneScope {
+    /// Those of every installation, each counted separately.
+    All,
+    /// Those that the schedule of this installation created.
+    Scheduled(Option<Uuid>),
+}
+
+/// What pruning has kept of one installation so far.
+#[derive(Default)]
+struct KeptBackups {
+    count: usize,
+    has_keys: bool,
+}
+
+/// Removes all but the `keep` newest backups in `scope`, and unfinished backups that were started more than a day before
+/// `now`. An installation's newest backup with key files always stays. Returns the removed IDs.
 ///
 /// # Errors
 /// The destination cannot be read or modified.
 pub async fn prune(
     destination: &BackupStorageLocation,
     keep: usize,
+    scope: BackupPruneScope,
     now: Timestamp,
 ) -> Result<Vec<BackupId>, BackupError> {
     let oldest_unfinished = now.to_chrono() - chrono::TimeDelta::hours(UNFINISHED_HOURS);
-    let mut kept = 0;
+    let mut kept: HashMap<Option<Uuid>, KeptBackups> = HashMap::new();
+    let mut installation = None;
     let mut removed = Vec::new();
     for id in destination.ids().await?.into_iter().rev() {
-        let is_whole = destination.get(&id, MANIFEST_FILE).await?.is_some();
-        let is_due = match is_whole {
-            true => kept >= keep,
-            false => id.started_at().is_some_and(|started_at| started_at.to_chrono() < oldest_unfinished),
+        let is_due = match manifest(destination, &id).await {
+            Ok(None) => id.started_at().is_some_and(|started_at| started_at.to_chrono() < oldest_unfinished),
+            Ok(Some(manifest)) if scope.includes(&manifest) => {
+                // A backup from an earlier release counts towards the installation of the next newer one.
+                installation = manifest.installation.or(installation);
+                let kept = kept.entry(installation).or_default();
+                let is_due = kept.count >= keep && (kept.has_keys || !manifest.has_keys());
+                kept.count += 1;
+                kept.has_keys |= manifest.has_keys();
+                is_due
+            }
+            // A backup that this binary cannot read must neither go nor take the place of a good one.
+            Ok(Some(_)) | Err(BackupError::Manifest { .. } | BackupError::Newer(_)) => false,
+            Err(error) => return Err(error),
         };
         if is_due {
             destination.remove(&id, MANIFEST_FILE).await?;
             removed.push(id);
-        } else if is_whole {
-            kept += 1;
         }
     }
     removed.reverse();
     Ok(removed)
+}
+
+impl BackupPruneScope {
+    fn includes(self, manifest: &BackupManifest) -> bool {
+        match self {
+            Self::All => true,
+            Self::Scheduled(installation) => manifest.is_scheduled && manifest.installation == installation,
+        }
+    }
 }
 
 /// Removes one backup.

@@ -35,17 +35,23 @@ pub(super) async fn read_keys(
 ) -> Result<Vec<BackupKeyFile>, BackupError> {
     let mut intact = Vec::new();
     for file in manifest.files.iter().filter(|file| file.role == BackupFileRole::Key) {
-        let mut names = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]);
-        let Some(name) = names.find(|name| file.is_key(name)) else {
-            continue;
-        };
         let mut text = Vec::new();
         let read = read_file(destination, &manifest.id, file, meter, async |bytes| {
             text.extend_from_slice(bytes);
             Ok(())
         })
         .await;
-        if tolerance.is_intact(read)? {
+        if let (Err(BackupError::Identity(_)), Some(public_key)) = (&read, &manifest.recovery_key) {
+            let searched: Vec<_> =
+                meter.recovery_key_files.iter().map(|path| path.display().to_string()).collect();
+            return Err(BackupError::RecoveryKey {
+                public_key: public_key.clone(),
+                searched: searched.join(" or "),
+            });
+        }
+        if tolerance.is_intact(read)?
+            && let Some(name) = DataFolder::backed_up_files().find(|name| file.is_key(name))
+        {
             intact.push(BackupKeyFile { name, text });
         }
     }

@@ -101,6 +101,15 @@ pub struct BackupManifest {
     /// The subsystems that keep files outside the store. Backups from earlier releases list none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<SubsystemBackupStatus>,
+    /// The ID of the store's first epoch, which tells installations apart. Backups from earlier releases have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installation: Option<uuid::Uuid>,
+    /// Whether the node's schedule created it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_scheduled: bool,
+    /// The public half of the recovery key, if only the key files are encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<String>,
     /// The backup's files, other than the manifest.
     pub files: Vec<BackupFile>,
 }
@@ -191,6 +200,10 @@ pub struct BackupFile {
 }
 
 impl BackupFile {
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.name.ends_with(AGE_SUFFIX)
+    }
+
     /// Whether this is the data folder's key file with that name.
     pub fn is_key(&self, name: &str) -> bool {
         self.name.trim_end_matches(AGE_SUFFIX).strip_suffix(".gz") == Some(name)
@@ -209,6 +222,9 @@ impl BackupManifest {
             created_at,
             streams: Vec::new(),
             parts: Vec::new(),
+            installation: None,
+            is_scheduled: false,
+            recovery_key: None,
             files: Vec::new(),
         }
     }
@@ -276,9 +292,20 @@ impl BackupManifest {
         parts.collect()
     }
 
-    /// Whether its files are encrypted. The manifest itself never is.
+    /// Whether all its files are encrypted. The manifest itself never is.
     pub fn is_encrypted(&self) -> bool {
-        self.files.iter().any(|file| file.name.ends_with(AGE_SUFFIX))
+        self.recovery_key.is_none() && self.files.iter().any(BackupFile::is_encrypted)
+    }
+
+    /// What else must survive for this backup to recover a lost machine. `data` is the folder that it was made from.
+    pub fn prerequisites(&self, data: &std::path::Path) -> String {
+        let keys = match &self.recovery_key {
+            _ if !self.has_keys() => format!("the nodes' key files, which {} does not have", data.display()),
+            Some(_) => format!("a copy of {}", data.join(DataFolder::RECOVERY_KEY_FILE).display()),
+            None if self.is_encrypted() => "the identity file of one of its recipients".to_owned(),
+            None => "this backup, as secret as the keys in it".to_owned(),
+        };
+        format!("on another machine, {keys}, and any keys that the node's settings or environment supply")
     }
 
     /// Whether it holds keys.

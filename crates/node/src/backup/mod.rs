@@ -18,6 +18,7 @@ mod keep;
 mod keys;
 mod manifest;
 mod member;
+pub(crate) mod recovery_key;
 mod restore;
 mod rows;
 mod schedule;
@@ -41,7 +42,7 @@ pub use self::error::BackupError;
 pub use self::files::{SubsystemFileSource, audit_files};
 pub(crate) use self::handover::FileCopyServer;
 pub(crate) use self::keep::remove;
-pub use self::keep::{list, newest, prune};
+pub use self::keep::{BackupPruneScope, list, newest, prune};
 pub use self::manifest::{
     BackupFile, BackupFileRole, BackupId, BackupManifest, BackupStreamHead, SubsystemBackupStatus,
 };

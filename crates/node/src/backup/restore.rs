@@ -34,7 +34,7 @@ use super::verify::{BackupReadState, audit_restored_store, compare_streams, load
 use super::{BackupError, BackupId, BackupManifest, BackupProgressCallback, BackupStorageLocation, keep};
 use crate::audit::{AuditReport, AuditScope, StoreAuditFindings};
 use crate::config::application_names;
-use crate::data::DataFolder;
+use crate::data::{DataFolder, SECRETS_FILE, SEQUENCER_FILE};
 use crate::subsystem_list::schema;
 
 /// Where a store is restored to.
@@ -66,8 +66,10 @@ pub struct RestoreOptions {
     pub accept_findings: bool,
     /// Whether to migrate the store. If not, the release that made the backup can open it.
     pub migrate: bool,
-    /// The age identity file, which is read only if the backup is encrypted.
+    /// The age identity file, which is read only if something in the backup is encrypted.
     pub identity_file: Option<PathBuf>,
+    /// Whether the node's settings supply its keys or accept new ones, so that it starts without the backup's key files.
+    pub starts_without_key_files: bool,
     /// The current time, which becomes part of the old store's new name.
     pub now: Timestamp,
 }
@@ -165,7 +167,8 @@ pub async fn restore_member_backup(
     if manifest.engine != wanted {
         return Err(BackupError::Engine { found: manifest.engine, wanted });
     }
-    let mut meter = BackupReadState::new(&manifest, options.identity_file.as_deref(), progress)?;
+    let mut meter =
+        BackupReadState::new(&manifest, options.identity_file.as_deref(), &options.data, progress)?;
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let label = BackupId::new(options.now, random);
@@ -347,7 +350,15 @@ impl RestoreJob<'_> {
         staged: &mut Option<StagedRestoreFiles>,
         meter: &mut BackupReadState<'_>,
     ) -> Result<KeyRestoreOutcome, BackupError> {
-        let keys = read_keys(self.destination, &self.manifest, meter, &mut self.tolerance).await?;
+        let has_own_keys = !surroundings.is_folder_of_later_installation
+            && [SEQUENCER_FILE, SECRETS_FILE].iter().any(|name| options.data.join(name).exists());
+        let keys = match read_keys(self.destination, &self.manifest, meter, &mut self.tolerance).await {
+            // The node compares its keys with the store's fingerprints before it serves.
+            Err(BackupError::RecoveryKey { .. }) if has_own_keys || options.starts_without_key_files => {
+                return Ok(KeyRestoreOutcome::default());
+            }
+            keys => keys?,
+        };
         if keys.is_empty() || !options.replace || !surroundings.is_folder_of_later_installation {
             return install_key_files(&keys, &options.data, None);
         }
@@ -449,7 +460,7 @@ fn install_staged_files(staged: Option<StagedRestoreFiles>) -> Result<Vec<Restor
     match staged {
         Some(staged) => {
             let mut parts = staged.move_into_place()?;
-            let keys: Vec<_> = DataFolder::key_files().chain([DataFolder::CLI_DEFAULTS_FILE]).collect();
+            let keys: Vec<_> = DataFolder::backed_up_files().collect();
             parts.retain(|placed| !keys.contains(&placed.part.as_str()));
             Ok(parts)
         }

@@ -1,4 +1,4 @@
-//! Scheduled backups: the node that holds a lease creates one whenever the newest is too old, and then prunes the destination.
+//! Scheduled backups: the node that holds a lease creates one whenever the newest is too old, and then prunes its earlier ones.
 //!
 //! The destination is the only state, so restarts and takeovers neither skip a backup nor add one. Nothing is pruned unless a new
 //! backup is complete.
@@ -9,11 +9,12 @@ use std::time::Duration;
 use bowline_gateway::BackupService as _;
 use bowline_projection::{LeaderElection, LeaderTask};
 use bowline_runtime::{Backoff, ShutdownSignal, TaskError, async_trait};
+use bowline_store::continuity::epochs;
 use bowline_store::{Lease, StoreError};
 use metrics::gauge;
 use uuid::Uuid;
 
-use super::{BackgroundBackups, BackupError, BackupStorageLocation, newest, prune};
+use super::{BackgroundBackups, BackupError, BackupPruneScope, BackupStorageLocation, newest, prune};
 use crate::config::Config;
 use crate::metrics::BACKUP_OVERDUE;
 
@@ -43,7 +44,7 @@ impl BackupSchedule {
         if config.backup.interval_hours == 0 {
             return None;
         }
-        let backups = backups?.with_key_folder(config.data.clone());
+        let backups = backups?.scheduled();
         Some(Self {
             backups,
             line: line.clone(),
@@ -77,9 +78,14 @@ impl BackupSchedule {
         }
         let is_done = self.backups.current_operation().is_some_and(|work| work.state == "done");
         if is_done && self.keep > 0 {
-            prune(&destination, self.keep, self.line.clock.now()).await?;
+            let scope = BackupPruneScope::Scheduled(self.installation().await?);
+            prune(&destination, self.keep, scope, self.line.clock.now()).await?;
         }
         Ok(is_done)
+    }
+
+    async fn installation(&self) -> Result<Option<Uuid>, StoreError> {
+        Ok(epochs::status(self.line.store.as_ref()).await?.epochs.first().map(|epoch| epoch.id))
     }
 
     async fn is_current(&self, destination: &BackupStorageLocation) -> Result<bool, BackupError> {

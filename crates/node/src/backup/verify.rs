@@ -16,6 +16,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::create::{private_folder, stream_heads};
 use super::files::unpack_subsystem_files;
+use super::keys::read_keys;
 use super::rows::CopyRowCounter;
 use super::tolerance::DefectTolerance;
 use super::transfer::read_file;
@@ -24,6 +25,7 @@ use super::{
     BackupStorageLocation, keep,
 };
 use crate::audit::{AuditReport, AuditScope, StoreAuditFindings, audit};
+use crate::data::DataFolder;
 use crate::encryption::AgeIdentities;
 use crate::subsystem_list::{default_subsystems, schema};
 
@@ -32,10 +34,12 @@ use crate::subsystem_list::{default_subsystems, schema};
 pub struct BackupVerifyOptions {
     /// A folder with enough space for an unpacked SQLite file. Defaults to the system's temporary folder.
     pub folder: Option<PathBuf>,
-    /// A scratch PostgreSQL database. Nothing is left in it.
+    /// The PostgreSQL database in which the backup is opened. Nothing is left in it, and its nodes keep running.
     pub database: Option<Secret>,
-    /// The age identity file, which is read only if the backup is encrypted.
+    /// The age identity file, which is read only if something in the backup is encrypted.
     pub identity_file: Option<PathBuf>,
+    /// The data folder, which may have the recovery key.
+    pub data: PathBuf,
 }
 
 /// The result of a verification.
@@ -74,10 +78,9 @@ pub async fn verify_backup(
     progress: BackupProgressCallback<'_>,
 ) -> Result<VerifiedBackup, BackupError> {
     let manifest = keep::find(destination, id).await?;
-    let mut meter = BackupReadState::new(&manifest, scratch.identity_file.as_deref(), progress)?;
-    for file in manifest.files.iter().filter(|file| file.role == BackupFileRole::Key) {
-        read_file(destination, &manifest.id, file, &mut meter, async |_| Ok(())).await?;
-    }
+    let mut meter =
+        BackupReadState::new(&manifest, scratch.identity_file.as_deref(), &scratch.data, progress)?;
+    read_keys(destination, &manifest, &mut meter, &mut DefectTolerance::default()).await?;
     let parent = scratch.folder.clone().unwrap_or_else(std::env::temp_dir);
     let folder = private_folder(&parent)?;
     let tolerance = &mut DefectTolerance::default();
@@ -115,20 +118,31 @@ pub(super) struct BackupReadState<'p> {
     pub(super) done_bytes: u64,
     pub(super) progress: BackupProgressCallback<'p>,
     pub(super) identities: Option<AgeIdentities>,
+    /// The files in which the recovery key was looked for.
+    pub(super) recovery_key_files: Vec<PathBuf>,
 }
 
 impl<'p> BackupReadState<'p> {
     pub(super) fn new(
         manifest: &BackupManifest,
         identity_file: Option<&Path>,
+        data: &Path,
         progress: BackupProgressCallback<'p>,
     ) -> Result<Self, BackupError> {
+        let recovery_key_files: Vec<_> = identity_file
+            .map(Path::to_owned)
+            .into_iter()
+            .chain([data.join(DataFolder::RECOVERY_KEY_FILE)])
+            .collect();
         let identities = match (manifest.is_encrypted(), identity_file) {
+            _ if manifest.recovery_key.is_some() => {
+                Some(AgeIdentities::read_existing(&recovery_key_files).map_err(BackupError::Identity)?)
+            }
             (false, _) => None,
             (true, Some(path)) => Some(AgeIdentities::read(path).map_err(BackupError::Identity)?),
             (true, None) => return Err(BackupError::Identity("backup.identity_file is not set".to_owned())),
         };
-        Ok(Self { total_bytes: manifest.size(), done_bytes: 0, progress, identities })
+        Ok(Self { total_bytes: manifest.size(), done_bytes: 0, progress, identities, recovery_key_files })
     }
 
     pub(super) fn advance(&mut self, bytes: usize) {
@@ -223,7 +237,7 @@ pub(super) async fn audit_restored_store(
 }
 
 async fn scratch_tables(manifest: &BackupManifest, url: &Secret) -> Result<PostgresRestore, StoreError> {
-    PostgresRestore::begin(RestoreTarget {
+    PostgresRestore::begin_trial(RestoreTarget {
         schema: schema(),
         url: url.reveal().to_owned(),
         schema_version: manifest.schema_version,

@@ -21,12 +21,14 @@ use crate::{BackupStorageLocation, newest_backup};
 /// The destination cannot be read.
 pub async fn backup_facts(destination: &BackupStorageLocation, location: &str) -> Fact<BackupFacts> {
     let own = newest_backup(destination).await.map_err(|error| error.to_string())?;
+    let lacks_keys = own.as_ref().is_some_and(|manifest| manifest.engine == "sqlite" && !manifest.has_keys());
+    let needs_recovery_key = own.as_ref().is_some_and(|manifest| manifest.recovery_key.is_some());
     let newest = match (own, destination) {
         (Some(manifest), _) => Some(manifest.created_at),
         (None, BackupStorageLocation::Folder(folder)) => last_written(folder)?,
         (None, BackupStorageLocation::Bucket { .. }) => None,
     };
-    Ok(BackupFacts { location: location.to_owned(), newest })
+    Ok(BackupFacts { location: location.to_owned(), newest, lacks_keys, needs_recovery_key })
 }
 
 fn last_written(folder: &Path) -> Fact<Option<Timestamp>> {

@@ -27,10 +27,8 @@ pub(super) async fn examine(context: &CheckContext<'_>, is_deep: bool) -> Vec<Na
 
 async fn scan(context: &CheckContext<'_>, rows_max: u32) -> Fact<EncodedColumnScans> {
     let inspector = context.inspector.clone()?;
-    let mut columns = EncodedColumn::EVENT_LOG_COLUMNS.to_vec();
-    columns.extend(crate::default_subsystems().iter().flat_map(|part| part.encoded_columns()));
     let mut scans = Vec::new();
-    for column in columns {
+    for column in crate::subsystem_list::encoded_columns() {
         scans.push((
             column,
             column.scan(inspector.as_ref(), rows_max).await.map_err(|error| error.to_string())?,

@@ -63,6 +63,14 @@ fn check_rewind(facts: &RewindCheckFacts) -> CheckFinding {
             "the database has lost acknowledged data, so nothing is signed or delivered",
             "see `bowline rewind status`; reconnect the server that has the data, or run `bowline rewind accept`",
         )
+    } else if let Some(epoch) = status.epochs.iter().find(|epoch| epoch.holds_effects) {
+        CheckFinding::warn(
+            format!(
+                "deliveries and calls wait, because later revocations and erasures are unknown after the {} at {}",
+                epoch.cause, epoch.at
+            ),
+            "follow `After a restore` in docs/operations/backups.md, then run `bowline rewind accept`",
+        )
     } else if let Some(epoch) = status.epochs.iter().find(|epoch| epoch.needs_acceptance) {
         let unknown =
             if epoch.sources.is_empty() { ", and later revocations and erasures are unknown" } else { "" };

@@ -20,16 +20,16 @@ pub struct BackupConfig {
     pub region: Option<String>,
     /// Hours between scheduled backups, which one node of the database creates; 0 disables the schedule. Requires all roles.
     pub interval_hours: u32,
-    /// How many backups remain at the destination after a scheduled backup; 0 keeps all.
+    /// How many of this installation's scheduled backups remain at the destination; 0 keeps all.
     pub keep: usize,
     /// Maximum age of the newest backup, in hours.
     pub age_hours_max: u64,
     /// Seconds without progress after which a transfer to or from a bucket is retried; 1 to 3600.
     pub idle_timeout_secs: u64,
-    /// Up to 32 age public keys (`age1…`) that new backups are encrypted to. Without any, backups are not encrypted.
+    /// Up to 32 age public keys (`age1…`) that new backups are encrypted to. Without any, only the key files are, to `recovery.key`.
     #[serde(deserialize_with = "deserialize_list")]
     pub recipients: Vec<String>,
-    /// An age identity file, which is required only to verify or restore an encrypted backup.
+    /// An age identity file, or a copy of `recovery.key`, to verify or restore backups with.
     pub identity_file: Option<PathBuf>,
     /// Start on a restored store without the keys that it was used with. Set it for one start, and only if those keys are lost.
     pub accept_new_keys: bool,

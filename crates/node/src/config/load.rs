@@ -374,7 +374,8 @@ fn most_similar_key(key: &str, known: &Map<String, Value>, path: &str) -> Option
 
 /// Expands `${NAME}` and `${NAME:-default}` in a value.
 fn expand(text: &str, path: &str, source: &dyn VariableSource) -> Result<String, ConfigError> {
-    expand_variables(text, NonVariableBracePolicy::Reject, &mut |name| source.get(name)).map_err(|error| {
+    let mut value_of = |name: &str| source.get(name).inspect(|value| super::shown::remember_variable(value));
+    expand_variables(text, NonVariableBracePolicy::Reject, &mut value_of).map_err(|error| {
         ConfigError::Value { path: path.to_owned(), from: String::new(), problem: error.to_string() }
     })
 }

@@ -3,12 +3,39 @@
 //! Secrets are masked when they are serialized. A URL that is not a secret may still contain a password, or a
 //! key in its query. Those are masked too, because the responses leave the machine.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use serde_json::{Map, Value};
 
 use super::Config;
 
 /// The placeholder for credentials.
 const MASK: &str = "********";
+/// A shorter value of a variable is masked only where it is a whole setting, because it occurs in other text by chance.
+const EMBEDDED_VALUE_BYTES_MIN: usize = 4;
+
+/// The values of the variables that settings files have used. Like the environment, they belong to the process.
+static VARIABLE_VALUES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+pub(super) fn remember_variable(value: &str) {
+    if !value.is_empty() {
+        VARIABLE_VALUES.lock().unwrap_or_else(PoisonError::into_inner).insert(value.to_owned());
+    }
+}
+
+/// Masks whatever came from a variable, because nothing says which ones are secret.
+fn without_variables(text: &str) -> String {
+    let values = VARIABLE_VALUES.lock().unwrap_or_else(PoisonError::into_inner);
+    if values.contains(text) {
+        return MASK.to_owned();
+    }
+    let mut embedded: Vec<_> =
+        values.iter().filter(|value| value.len() >= EMBEDDED_VALUE_BYTES_MIN).collect();
+    // One value may contain another.
+    embedded.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    embedded.into_iter().fold(text.to_owned(), |text, value| text.replace(value, MASK))
+}
 
 impl Config {
     /// Returns all settings by section, with credentials masked.
@@ -24,10 +51,10 @@ impl Config {
     }
 }
 
-/// Masks the credentials of all URLs in a value.
+/// Masks the values of variables, and the credentials of all URLs, in a value.
 fn mask_credentials(value: &mut Value) {
     match value {
-        Value::String(text) => *text = without_credentials(text),
+        Value::String(text) => *text = without_credentials(&without_variables(text)),
         Value::Array(items) => items.iter_mut().for_each(mask_credentials),
         Value::Object(members) => members.values_mut().for_each(mask_credentials),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}

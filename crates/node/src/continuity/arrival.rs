@@ -11,32 +11,37 @@ use bowline_types::Timestamp;
 
 use super::{DatabaseContinuity, RESTORE_MARKER_KIND};
 
-/// A node's first start on a store that may have been used with other keys. At least one field is true.
+/// A node's first start on a store that may have been used with other keys. It is restored, or of an earlier installation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StoreTakeoverReasons {
     /// Whether the store was restored or reloaded.
     pub(crate) is_restored: bool,
     /// Whether the data folder belongs to an installation that began after the store's.
     pub(crate) is_later_installation: bool,
+    /// Whether the data folder has served this store before it was restored.
+    pub(crate) is_known_store: bool,
 }
 
 impl DatabaseContinuity {
     /// Detects a first start on a restored store or on another installation's store. Returns `None` if this
-    /// node has served the store before, or joins it in normal operation.
+    /// node continues to serve the store, or joins it in normal operation.
     pub(super) async fn detect_first_start(
         &self,
         status: &ContinuityStatus,
         server: &DatabaseServerState,
     ) -> Result<Option<StoreTakeoverReasons>, StoreError> {
         let first = status.epochs.first();
-        if let Some(first) = first
-            && self.ledger.get(epochs::EPOCHS_TABLE.kind, first.to_entry().key).await?.is_some()
-        {
-            return Ok(None);
-        }
         let kinds = inbox::kinds(&self.store.engine()).await?;
         let is_unrecorded = kinds.iter().any(|kind| kind == RESTORE_MARKER_KIND || kind == inbox::RELOADED)
             || status.epochs.last().is_some_and(|epoch| server.identity.is_reload_of(&epoch.server));
+        if let Some(first) = first
+            && self.ledger.get(epochs::EPOCHS_TABLE.kind, first.to_entry().key).await?.is_some()
+        {
+            let is_restored = is_unrecorded || self.has_missed_loss(status).await?;
+            let arrival =
+                StoreTakeoverReasons { is_restored, is_later_installation: false, is_known_store: true };
+            return Ok(is_restored.then_some(arrival));
+        }
         // A data folder that predates a restore needs the key check, even if its node starts long after the
         // restore.
         let began_at = began_at(&history(&self.ledger).await?);
@@ -47,6 +52,7 @@ impl DatabaseContinuity {
         let arrival = StoreTakeoverReasons {
             is_restored: is_unrecorded || status.epochs.iter().any(is_recent_restore),
             is_later_installation: is_later_installation(&self.ledger, first).await?,
+            is_known_store: false,
         };
         Ok((arrival.is_restored || arrival.is_later_installation).then_some(arrival))
     }

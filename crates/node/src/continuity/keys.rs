@@ -1,4 +1,4 @@
-//! Reapplies key revocations, shortened expiries and sequencer key successions after a data loss.
+//! Reapplies key revocations, shortened expiries, agent policies and sequencer key successions after a data loss.
 //!
 //! Private keys are never copied. A node finds a successor's private key in its own `rotated.key`.
 
@@ -9,7 +9,7 @@ use bowline_store::continuity::{CarryOverTable, ContinuityEntry};
 use bowline_store::key_rotations::{self, NodeKeyKind, NodeKeyRotationRecord, RotationStage};
 use bowline_store::{
     AgentKeyChange, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, DescendantKeyPolicy,
-    EventLogStore, StoreError,
+    EventLogStore, StoreError, policies,
 };
 use bowline_subsystem::CarryOverHandler;
 use bowline_types::{AgentId, TenantId, Timestamp};
@@ -52,6 +52,7 @@ pub(super) const TABLES: &[CarryOverTable] = &[
             Ok(ContinuityEntry::new(hash, 1, (hash, revoked_micros)))
         },
     },
+    policies::CARRIED,
     CarryOverTable {
         kind: "key_succession",
         since_version: 82,
@@ -113,6 +114,7 @@ impl CarryOverHandler for KeyCarryOver {
                 let (hash, revoked_micros) = entry.parse()?;
                 self.revoke_api_key(hash, Timestamp::from_micros(revoked_micros)).await
             }
+            _ if kind == policies::CARRIED.kind => policies::carry_over(&self.0.engine(), entry).await,
             _ => self.add_successor(entry.parse()?).await,
         }
     }

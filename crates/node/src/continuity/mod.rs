@@ -12,6 +12,7 @@ mod arrival;
 mod keys;
 mod record;
 mod replaced;
+mod rules;
 mod startup;
 mod watch;
 
@@ -22,7 +23,7 @@ use bowline_runtime::Clock;
 use bowline_store::continuity::epochs::{self, ContinuityStatus};
 use bowline_store::continuity::{
     AcknowledgedEventPosition, CarryOverTable, ContinuityEntry, ContinuityEpoch, ContinuityLedger, FENCE,
-    inbox, marks,
+    RestoreRule, inbox, marks,
 };
 use bowline_store::{ChangeKind, Engine, EventLogStore, StoreError};
 use bowline_subsystem::CarryOverHandler;
@@ -31,6 +32,7 @@ use uuid::Uuid;
 
 pub(crate) use self::arrival::{StoreTakeoverReasons, is_later_installation};
 pub(crate) use self::replaced::{ReplacedStoreData, read_replaced_store};
+pub use self::rules::restore_rules;
 pub(crate) use self::startup::ContinuityStartup;
 pub(crate) use self::watch::ContinuityMonitor;
 
@@ -174,8 +176,8 @@ async fn recover(carriers: &[Arc<dyn CarryOverHandler>]) -> Result<(), StoreErro
 
 /// Returns the restriction tables of the event log and of all subsystems.
 fn tables() -> impl Iterator<Item = CarryOverTable> {
-    let of_parts = crate::default_subsystems().iter().flat_map(|part| part.carried_tables());
-    keys::TABLES.iter().chain(of_parts).copied().collect::<Vec<_>>().into_iter()
+    let carried: Vec<_> = restore_rules().flat_map(RestoreRule::carried).copied().collect();
+    carried.into_iter()
 }
 
 fn counters() -> impl Iterator<Item = ChangeKind> {

@@ -121,6 +121,7 @@ async fn seal_epoch(
             epoch.sources.push(source.key);
         }
     }
+    epoch.holds_effects = epoch.cause.is_loss() && epoch.sources.is_empty();
     epoch.is_accounted_for = epoch.cause == EpochCause::Restore
         && has_calls
         && !abandons_unaccounted_loss

@@ -177,6 +177,7 @@ impl ContinuityMonitor {
             self.request_restart(gate);
         } else {
             gate.reopen(alarms);
+            gate.record_acceptance(&status);
             if !is_known || latest.is_some_and(|epoch| server.identity.is_promotion_of(&epoch.server)) {
                 Box::pin(self.record_promotion(&server)).await?;
             }

@@ -91,6 +91,10 @@ impl NodeCore {
         if !roles.has(ProcessRole::GATEWAY) {
             // Gateways create the commitments. Any other process would only race with them.
             event_log_config.commitments.auto = AutoCommit::Off;
+        } else if config.line.commitments.auto == AutoCommit::Witnessed
+            && !config.checkpoints.witnesses.is_empty()
+        {
+            event_log_config.commitments.auto = AutoCommit::Unclaimed;
         }
         let (line, handle) = bowline_event_log::EventLogService::build(
             &event_log_config,

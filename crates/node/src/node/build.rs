@@ -106,7 +106,7 @@ impl Node {
             None => BackupSource::Sqlite(data.database()),
         };
         let files = SubsystemFileSource::Own { parts: Arc::clone(&parts), data: config.data.clone() };
-        let backups = BackgroundBackups::from_config(&config.backup, source, files, Arc::clone(&clock));
+        let backups = BackgroundBackups::from_config(&config, source, files, Arc::clone(&clock));
         let host = NodeCoreResources {
             store: Arc::clone(&store),
             clock,

@@ -49,6 +49,7 @@ impl From<SubsystemError> for Error {
             }
             SubsystemError::Listen(error) => error.into(),
             SubsystemError::Port(error) => Self::Port(error),
+            SubsystemError::Store(error) => error.into(),
         }
     }
 }

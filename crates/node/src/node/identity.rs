@@ -26,7 +26,7 @@ const PREFIX: &str = "key-fingerprints/";
 /// Keys that cannot be replaced, because verifiers pin them, accounts derive from them, or they decrypt
 /// stored data. An event source, in contrast, can register a new key at any time.
 const IRREPLACEABLE_KEY_FILES: [&str; 4] = [SEQUENCER_FILE, CHAIN_FILE, AGENTS_FILE, APPROVALS_FILE];
-const SOURCE_FILES: [&str; 2] = ["casper.key", "indexer.key"];
+const REPLACEABLE_KEY_FILES: [&str; 3] = ["casper.key", "indexer.key", DataFolder::RECOVERY_KEY_FILE];
 
 /// A node's keys and its store.
 pub(super) struct NodeIdentityCheck<'a> {
@@ -66,7 +66,9 @@ impl NodeIdentityCheck<'_> {
         }
 
         let mut replaced = Vec::new();
-        for name in IRREPLACEABLE_KEY_FILES.into_iter().chain(SOURCE_FILES) {
+        // A folder that has served this store keeps its key files, which may be successors of the restored ones.
+        let files = IRREPLACEABLE_KEY_FILES.into_iter().chain(REPLACEABLE_KEY_FILES);
+        for name in files.filter(|_| !first_start.is_known_store) {
             let own = self.own_key(name)?;
             let usage = self.usage(name, own.as_deref()).await?;
             if usage == RecordedKeyUsage::Same {
@@ -116,7 +118,7 @@ impl NodeIdentityCheck<'_> {
         let mut records = Vec::new();
         records
             .extend(keyring.configured_secrets_key().map(|key| record_name(SECRETS_FILE, &hex::encode(key))));
-        for name in IRREPLACEABLE_KEY_FILES.into_iter().chain(SOURCE_FILES) {
+        for name in IRREPLACEABLE_KEY_FILES.into_iter().chain(REPLACEABLE_KEY_FILES) {
             if name != SEQUENCER_FILE && self.uses_key(name) {
                 records.extend(self.own_key(name)?.map(|key| record_name(name, &key)));
             }

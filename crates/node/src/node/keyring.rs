@@ -307,16 +307,29 @@ impl std::fmt::Debug for NodeKeyring {
     }
 }
 
+/// The public keys of the sequencer whose data folder this is, the original one first. Unreadable files yield none.
+pub fn local_sequencer_keys(data: &Path) -> Vec<bowline_ves::AgentPublicKey> {
+    let path = data.join(crate::data::SEQUENCER_FILE);
+    let configured =
+        std::env::var("VES_SEQUENCER_SIGNING_KEY").ok().and_then(|seed| SecretKey::parse_hex(&seed).ok());
+    let stored = read(&path).ok().flatten().and_then(|text| crate::data::sequencer_key_in(&text, &path).ok());
+    let rotated = rotated_keys(data, NodeKeyKind::Sequencer).into_iter().map(SecretKey::from_seed);
+    configured.into_iter().chain(stored).chain(rotated).map(|key| key.public()).collect()
+}
+
 /// Returns every secrets key in a data folder's `rotated.key`, whether or not the store knows its rotation.
-///
-/// An unreadable file yields no keys. [`NodeKeyring::open`] reports that error.
 pub(crate) fn rotated_secrets_keys(data: &Path) -> Vec<RawKeyBytes> {
+    rotated_keys(data, NodeKeyKind::Secrets)
+}
+
+/// An unreadable file yields no keys. [`NodeKeyring::open`] reports that error.
+fn rotated_keys(data: &Path, kind: NodeKeyKind) -> Vec<RawKeyBytes> {
     let text = read(&data.join(ROTATED_FILE)).ok().flatten().unwrap_or_default();
     let adopted: BTreeMap<String, AdoptedKey> = serde_json::from_str(&text).unwrap_or_default();
     let mut keys = Vec::new();
     for (id, adopted) in adopted {
         if let Ok(key) = Hash::parse_hex(&adopted.key)
-            && key_id(NodeKeyKind::Secrets, *key.as_bytes()) == id
+            && key_id(kind, *key.as_bytes()) == id
         {
             keys.push(*key.as_bytes());
         }

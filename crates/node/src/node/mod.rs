@@ -22,6 +22,7 @@ use bowline_runtime::{ShutdownSignal, TaskError, TaskSupervisor};
 
 pub use self::assembly::{NodeCore, NodeCoreResources};
 pub use self::error::Error;
+pub use self::keyring::local_sequencer_keys;
 pub(crate) use self::keyring::rotated_secrets_keys;
 use self::rotation::NodeKeyRotator;
 pub use self::running::RunningNode;

@@ -52,6 +52,7 @@ impl DatabaseSharedKeys {
             let own = match &existing {
                 Some(text) => text.trim().to_owned(),
                 None if name == SEQUENCER_FILE => new_sequencer_file(&path, &config.sequencer)?,
+                None if name == DataFolder::RECOVERY_KEY_FILE => crate::backup::recovery_key::generate(),
                 None => random_hex(&path)?,
             };
             let shared = self.store_if_absent(name, &own).await?;
@@ -183,6 +184,8 @@ pub(super) fn needed_files(config: &Config) -> impl Iterator<Item = &'static str
         #[cfg(feature = "chain")]
         (CHAIN_FILE, sequences_chain(config) && config.chain.private_key.is_none()),
         ("indexer.key", true),
+        // One copy then opens the backups of every node.
+        (DataFolder::RECOVERY_KEY_FILE, true),
     ];
     files.into_iter().filter_map(|(name, is_needed)| is_needed.then_some(name))
 }

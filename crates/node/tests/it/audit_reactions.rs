@@ -50,6 +50,7 @@ fn trigger(filled: FixtureStreams) -> TriggerRecord {
         created_at: at(0),
         updated_at: at(0),
         revision: 0,
+        author: None,
     }
 }
 

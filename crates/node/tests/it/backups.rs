@@ -47,7 +47,9 @@ pub(crate) async fn back_up(
     };
     let options = CreateBackupOptions {
         source,
-        key_folder: keys_of,
+        data: keys_of.unwrap_or_else(|| PathBuf::from("no-keys")),
+        has_clear_keys: true,
+        is_scheduled: false,
         files: None,
         recipients: Vec::new(),
         now: at(second),
@@ -65,6 +67,7 @@ pub(crate) fn restore_options(database: &TestDatabase, data: &Path, replace: boo
     };
     RestoreOptions {
         identity_file: None,
+        starts_without_key_files: false,
         id: None,
         to,
         data: data.to_owned(),
@@ -98,6 +101,7 @@ fn verify_options(database: Option<&TestDatabase>) -> BackupVerifyOptions {
     BackupVerifyOptions {
         folder: None,
         identity_file: None,
+        data: PathBuf::from("no-keys"),
         database: database.map(|database| Secret::new(database.url())),
     }
 }
@@ -315,8 +319,15 @@ fn a_damaged_file_is_not_backed_up() {
         file[middle..middle + 16_384].fill(0xff);
         std::fs::write(database.sqlite_config().path, file).unwrap();
         let source = BackupSource::Sqlite(database.sqlite_config().path);
-        let options =
-            CreateBackupOptions { source, key_folder: None, files: None, recipients: Vec::new(), now: at(2) };
+        let options = CreateBackupOptions {
+            source,
+            data: PathBuf::from("no-keys"),
+            has_clear_keys: false,
+            is_scheduled: false,
+            files: None,
+            recipients: Vec::new(),
+            now: at(2),
+        };
         let refused = create_backup(&destination, &options, &mut |_, _| ()).await.unwrap_err();
         // Damage to the schema is detected when the copy is opened, and other damage when it is checked.
         assert!(refused.to_string().contains("file is damaged"), "{refused}");
@@ -401,7 +412,7 @@ pub(crate) async fn pruning_keeps_newest_and_removes_incomplete_backups(engine: 
     let listed = list_backups(&destination).await.unwrap();
     assert!(listed.iter().map(|manifest| &manifest.id).eq(&ids));
     assert_eq!(newest_backup(&destination).await.unwrap().unwrap().id, ids[2]);
-    let removed = prune_backups(&destination, 2, at(40)).await.unwrap();
+    let removed = prune_backups(&destination, 2, bowline_node::BackupPruneScope::All, at(40)).await.unwrap();
     assert_eq!((removed[0].as_str(), &removed[1]), ("20250101T000000000Z-00000000", &ids[0]));
     assert_eq!((removed.len(), list_backups(&destination).await.unwrap().len()), (2, 2));
     assert!(backups.join("somebody-elses").exists());

@@ -14,6 +14,7 @@ mod casper_index;
 mod composition;
 mod database;
 mod error_codes;
+mod restore_rules;
 mod revocations;
 mod settings;
 mod sources;
@@ -40,6 +41,9 @@ bowline_conformance::on_engines! {
         key_backup_is_optional_and_never_overwrites,
         pruning_keeps_newest_and_removes_incomplete_backups,
         old_schema_backup_is_migrated_during_restore,
+    }
+    restore_rules {
+        every_table_has_one_restore_rule,
     }
     casper_index {
         audit_detects_index_rows_that_contradict_events,

@@ -61,7 +61,7 @@ pub(super) struct CreateOptions {
     /// Backups are always compressed
     #[arg(long = "compress")]
     _compress: bool,
-    /// Include the node's secrets, which are required to restore a lost machine
+    /// Without a recipient, store the key files in clear, so that a restore needs no recovery.key
     #[arg(long)]
     include_keys: bool,
     /// Encrypt to this age public key, in addition to backup.recipients; repeatable
@@ -75,7 +75,7 @@ pub(super) struct BackupSelectionArgs {
     /// The backup, such as backup-20240115-0200
     #[arg(long, value_name = "ID")]
     id: String,
-    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    /// A copy of recovery.key, or the age identity file of an encrypted backup [default: the backup.identity_file setting]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
     #[command(flatten)]
@@ -249,7 +249,11 @@ pub(super) fn run(common: &CaxtonGlobalArgs, command: Command) -> CommandResult 
             block_on(async { confirm_if_terminal(&question, yes).await.map(|()| CommandExitCode::Done) })?;
             let mut words = place.command_args(["backup", "restore", &id, "--replace"]);
             words.extend(node.map(|node| format!("--node={node}")));
-            words.extend(chosen.identity_option()?);
+            // A copy in another folder gets its key files through this node's recovery key.
+            let recovery_key =
+                Some(data.join(bowline_node::DataFolder::RECOVERY_KEY_FILE)).filter(|file| file.exists());
+            let recovery_key = recovery_key.map(|file| format!("--identity={}", file.display()));
+            words.extend(chosen.identity_option()?.or(recovery_key));
             common.run_bowline_command(&target, &words)
         }
     }
@@ -330,6 +334,9 @@ mod tests {
             created_at: "2024-01-15T02:00:12.345Z".parse().unwrap(),
             streams: Vec::new(),
             parts: Vec::new(),
+            installation: None,
+            is_scheduled: false,
+            recovery_key: None,
             files: Vec::new(),
         };
         assert_eq!(caxton_backup_id(&manifest), "backup-20240115-0200");

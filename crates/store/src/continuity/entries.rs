@@ -39,6 +39,34 @@ pub struct CarryOverTable {
     pub parse_entry: fn(&str) -> serde_json::Result<ContinuityEntry>,
 }
 
+/// What a restore does to some tables. Every table has exactly one rule, which a test of the node enforces.
+#[derive(Debug, Clone, Copy)]
+pub enum RestoreRule {
+    /// They return to the backup's state. No row of them may withdraw access or stop an effect.
+    Rewound(&'static [&'static str]),
+    /// They return to the backup's state, and then the later changes that these queries select are applied.
+    Carried(&'static [&'static str], &'static [CarryOverTable]),
+    /// They are emptied.
+    Emptied(&'static [&'static str]),
+}
+
+impl RestoreRule {
+    /// The tables' names.
+    pub fn tables(self) -> &'static [&'static str] {
+        match self {
+            Self::Rewound(tables) | Self::Carried(tables, _) | Self::Emptied(tables) => tables,
+        }
+    }
+
+    /// What is carried over.
+    pub fn carried(self) -> &'static [CarryOverTable] {
+        match self {
+            Self::Carried(_, carried) => carried,
+            Self::Rewound(_) | Self::Emptied(_) => &[],
+        }
+    }
+}
+
 impl ContinuityEntry {
     /// The version of a fact whose age is unknown. Such a fact is carried over only from a source that is
     /// newer than the database.

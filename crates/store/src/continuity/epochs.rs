@@ -61,6 +61,9 @@ pub struct ContinuityEpoch {
     /// that it replaced.
     #[serde(default)]
     pub is_accounted_for: bool,
+    /// Whether effects wait until the loss is accepted, because no source knew the lost restrictions.
+    #[serde(default)]
+    pub holds_effects: bool,
 }
 
 /// Why an epoch began.
@@ -120,6 +123,11 @@ impl EpochCause {
 }
 
 impl ContinuityEpoch {
+    /// Whether effects still wait for this epoch's acceptance.
+    pub fn is_holding_effects(&self) -> bool {
+        self.holds_effects && self.accepted_by.is_none()
+    }
+
     /// Converts the epoch to an entry. The keys sort by epoch number.
     pub fn to_entry(&self) -> ContinuityEntry {
         ContinuityEntry::new(format!("{:010}/{}", self.number, self.id), 1 + self.stage as i64, self)
@@ -168,6 +176,7 @@ impl ContinuityStatus {
             rewound_streams: 0,
             accepted_by: None,
             is_accounted_for: false,
+            holds_effects: false,
         }
     }
 

@@ -50,6 +50,7 @@ struct AcknowledgedState {
     fence: Option<u64>,
     restored_at: Option<Timestamp>,
     unaccounted_until: Option<Timestamp>,
+    holds_effects: bool,
     /// Two generations of a cache. The older one is dropped when the newer one is full.
     recent: [HashMap<StreamId, AcknowledgedEventPosition>; 2],
     latest: VecDeque<AcknowledgedEventPosition>,
@@ -85,6 +86,18 @@ impl ContinuityGate {
             self.set_restored_at(loss.at);
         }
         self.lock_state().unaccounted_until = status.last_unaccounted_loss().map(|loss| loss.at);
+        self.record_acceptance(status);
+    }
+
+    /// Reads from a database's epochs whether effects wait for `bowline rewind accept`.
+    pub fn record_acceptance(&self, status: &ContinuityStatus) {
+        self.lock_state().holds_effects =
+            status.epochs.iter().any(super::ContinuityEpoch::is_holding_effects);
+    }
+
+    /// Whether effects wait for `bowline rewind accept`.
+    pub fn holds_effects(&self) -> bool {
+        self.lock_state().holds_effects
     }
 
     /// Makes every call fail with [`StoreError::Rewound`].

@@ -8,6 +8,7 @@ mod entries;
 pub mod epochs;
 mod gate;
 pub mod inbox;
+mod lasting;
 pub mod late_losses;
 mod ledger;
 pub mod marks;
@@ -15,9 +16,10 @@ mod server;
 
 use std::sync::Arc;
 
-pub use self::entries::{CarryOverTable, ContinuityEntry};
+pub use self::entries::{CarryOverTable, ContinuityEntry, RestoreRule};
 pub use self::epochs::ContinuityEpoch;
 pub use self::gate::ContinuityGate;
+pub use self::lasting::LastingChange;
 pub use self::ledger::ContinuityLedger;
 pub use self::marks::AcknowledgedEventPosition;
 pub(crate) use self::server::AWAIT_STANDBY;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::postgres::error::to_store_error;
 use crate::{
     AgentKeyStatus, Diagnostics, DiagnosticsReader, LetterStatus, SchemaCompatibility, SchemaStatus,
-    StoreError,
+    SnapshotConnection, StoreError, StoreSnapshot,
 };
 
 /// A text column that holds JSON or one of a fixed set of values. It has the same name on both engines.
@@ -84,32 +84,59 @@ impl EncodedColumn {
     /// # Errors
     /// The table cannot be read.
     pub async fn scan(self, inspector: &dyn Diagnostics, rows_max: u32) -> Result<ColumnScan, StoreError> {
-        let Self { table, key, column, is_valid } = self;
-        let source = format!("FROM {table} WHERE {column} IS NOT NULL LIMIT {rows_max}");
-        let mut scan = ColumnScan::default();
         match inspector.reader().await? {
             DiagnosticsReader::Sqlite(file) => {
-                file.run(move |connection| {
-                    let mut statement =
-                        connection.prepare(&format!("SELECT CAST({key} AS BLOB), {column} {source}"))?;
-                    let mut rows = statement.query(())?;
-                    while let Some(row) = rows.next()? {
-                        let key: Vec<u8> = row.get(0)?;
-                        scan.add(row.get_ref(1)?.as_str().is_ok_and(is_valid), || sqlite_key(&key));
-                    }
-                    Ok(scan)
-                })
-                .await
+                file.run(move |connection| Ok(self.scan_sqlite(connection, rows_max)?)).await
             }
             DiagnosticsReader::Postgres(mut connection) => {
-                let sql = AssertSqlSafe(format!("SELECT {key}::text, {column}::text {source}"));
-                let mut rows = sqlx::query_as::<_, (String, String)>(sql).fetch(&mut *connection);
-                while let Some((key, value)) = rows.try_next().await.map_err(|e| to_store_error(&e))? {
-                    scan.add(is_valid(&value), || key);
-                }
-                Ok(scan)
+                self.scan_postgres(&mut connection, rows_max).await
             }
         }
+    }
+
+    /// Checks every value in a snapshot.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn scan_snapshot(self, snapshot: &mut dyn StoreSnapshot) -> Result<ColumnScan, StoreError> {
+        match snapshot.connection() {
+            SnapshotConnection::Sqlite(file) => {
+                file.run(move |connection| Ok(self.scan_sqlite(connection, u32::MAX)?)).await
+            }
+            SnapshotConnection::Postgres(connection) => self.scan_postgres(connection, u32::MAX).await,
+        }
+    }
+
+    fn scan_sqlite(self, connection: &rusqlite::Connection, rows_max: u32) -> rusqlite::Result<ColumnScan> {
+        let Self { table, key, column, is_valid } = self;
+        let sql = format!(
+            "SELECT CAST({key} AS BLOB), {column} FROM {table} WHERE {column} IS NOT NULL LIMIT {rows_max}"
+        );
+        let mut statement = connection.prepare(&sql)?;
+        let mut rows = statement.query(())?;
+        let mut scan = ColumnScan::default();
+        while let Some(row) = rows.next()? {
+            let key: Vec<u8> = row.get(0)?;
+            scan.add(row.get_ref(1)?.as_str().is_ok_and(is_valid), || sqlite_key(&key));
+        }
+        Ok(scan)
+    }
+
+    async fn scan_postgres(
+        self,
+        connection: &mut sqlx::PgConnection,
+        rows_max: u32,
+    ) -> Result<ColumnScan, StoreError> {
+        let Self { table, key, column, is_valid } = self;
+        let sql = format!(
+            "SELECT {key}::text, {column}::text FROM {table} WHERE {column} IS NOT NULL LIMIT {rows_max}"
+        );
+        let mut rows = sqlx::query_as::<_, (String, String)>(AssertSqlSafe(sql)).fetch(connection);
+        let mut scan = ColumnScan::default();
+        while let Some((key, value)) = rows.try_next().await.map_err(|error| to_store_error(&error))? {
+            scan.add(is_valid(&value), || key);
+        }
+        Ok(scan)
     }
 }
 

@@ -124,13 +124,26 @@ impl PostgresRestore {
     /// # Errors
     /// The database is unreachable, this binary does not know the version, or a schema cannot be created.
     pub async fn begin(target: RestoreTarget) -> Result<Self, StoreError> {
+        // Migrations wait for this lock, so no node starts meanwhile.
+        Self::begin_with(target, &format!("BEGIN; SELECT pg_advisory_xact_lock({MIGRATION_LOCK})")).await
+    }
+
+    /// Like [`Self::begin`], for a restore that will be rolled back. Nodes can start meanwhile.
+    ///
+    /// # Errors
+    /// As for [`Self::begin`].
+    pub async fn begin_trial(target: RestoreTarget) -> Result<Self, StoreError> {
+        Self::begin_with(target, "BEGIN").await
+    }
+
+    async fn begin_with(target: RestoreTarget, begin: &str) -> Result<Self, StoreError> {
         let version = target.schema_version;
         let known = target.schema.version();
         if !(1..=known).contains(&version) {
             return Err(StoreError::NewerSchema { found: version, known });
         }
         let mut connection = connect(&target.url, "bowline restore").await?;
-        let home = prepare(&mut connection, &target.label).await.map_err(|e| to_store_error(&e))?;
+        let home = prepare(&mut connection, begin, &target.label).await.map_err(|e| to_store_error(&e))?;
         let mut restore = Self {
             snapshot: PostgresSnapshot::from_connection(connection, version),
             label: target.label,
@@ -402,13 +415,12 @@ fn staging_schema_name(label: &str) -> String {
 }
 
 /// Begins the transaction in a new schema, and returns the schema that the connection normally uses.
-async fn prepare(connection: &mut PgConnection, label: &str) -> sqlx::Result<String> {
+async fn prepare(connection: &mut PgConnection, begin: &str, label: &str) -> sqlx::Result<String> {
     let home = "SELECT quote_ident(coalesce(current_schema(), 'public'))";
     let home: String = sqlx::query_scalar(home).fetch_one(&mut *connection).await?;
     let new = staging_schema_name(label);
-    // Migrations wait for this lock, so no node starts meanwhile.
     let begin = format!(
-        "BEGIN; SELECT pg_advisory_xact_lock({MIGRATION_LOCK}); CREATE SCHEMA {new}; SET LOCAL search_path = {new};
+        "{begin}; CREATE SCHEMA {new}; SET LOCAL search_path = {new};
          CREATE TABLE schema_migrations (
              version bigint PRIMARY KEY, name text NOT NULL, applied_at timestamptz NOT NULL DEFAULT now())"
     );

@@ -7,6 +7,7 @@
 pub(crate) mod cached_connection;
 pub(crate) mod cancelled_waits;
 mod catalog;
+mod compaction;
 pub(crate) mod copy;
 pub(crate) mod error;
 pub(crate) mod growth;

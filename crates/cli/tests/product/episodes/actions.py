@@ -203,7 +203,7 @@ def episode_edits_and_erasures_cancel_unsent_calls(org):
 
 def episode_edits_that_would_mislead_are_reported(org):
     url = org.receiver().url
-    noted = {**action("rest", url=url, headers={"X-Note": "{{ text }}"}), "callers": ["client:*"]}
+    noted = {**action("rest", url=url, headers={"X-Note": "{{ text }}"}), "secrets": {}, "callers": ["client:*"]}
     status, response = org.request("PUT", "actions/note", noted)
     check(status == 400 and "X-Note" in str(response), f"a header's template would be sent as text: {response}")
     note = {**action("rest", url=url), "name": "note"}

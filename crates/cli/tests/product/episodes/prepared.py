@@ -23,7 +23,7 @@ def call_only_key(org: Organization, agent_id: str) -> tuple[dict[str, str], str
 
 def unadopted(org: Organization, url: str) -> list[str]:
     """The names of the triggers that reach a destination without an administrator's consent."""
-    definition = {**action("rest", url=url), "callers": [], "approval": BY_ROLE}
+    definition = {**action("rest", url=url), "secrets": {}, "callers": [], "approval": BY_ROLE}
     return [one["name"] for one in org.api("POST", "actions/refund/check", definition)["unadopted"]]
 
 

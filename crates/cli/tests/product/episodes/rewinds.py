@@ -64,6 +64,11 @@ def restrictions_survive(org, remember, go_back):
     request_id = wait_for(org, order := org.emit("order"), "approval.started")[
         "entity_id"
     ]
+    refused_id = wait_for(org, org.emit("order"), "approval.started")["entity_id"]
+    cancelled = org.emit("note")
+    note = action("append_event", event_type="noted", entity_type="note", entity_id="1")
+    org.apply(triggers=[trigger(name, "never", note) for name in ("deleted", "disabled")])
+    org.api("PUT", "inbound-sources/partner", {"format": "cloudevents", "secret": SECRET})
     personal, session = org.emit("profile", email="erase-me"), sign_in(org)
     people = {}
     for login in ("leaver", "demoted", "leaked", "invited"):
@@ -79,7 +84,7 @@ def restrictions_survive(org, remember, go_back):
     ]
     stream = f"tenant_id={org.id}&store_id={org.source['store_id']}"
     released = org.api("POST", f"holds?{stream}", {"reason": "closed case"})["id"]
-    org.drain(1)
+    org.drain(2)
     opened = save(org, "opened", org.api("POST", f"{PROOFS}/{request_id}", {})["data"])
     remember()
 
@@ -93,8 +98,19 @@ def restrictions_survive(org, remember, go_back):
     org.api("DELETE", f"holds/{released}?{stream}")
     erase(org, personal)
     held = org.api("POST", f"holds?{stream}", {"reason": "open case"})["id"]
+    decide(org, refused_id, REJECT, session)
+    org.api("POST", f"stories/{cancelled}/cancel", {})
+    org.api("DELETE", f"triggers/{org.id_of('triggers', 'deleted')}")
+    org.api("PUT", f"triggers/{org.id_of('triggers', 'disabled')}", {"enabled": False})
+    org.api("DELETE", "inbound-sources/partner")
     go_back()
 
+    enabled = {one["name"]: one["enabled"] for one in org.api("GET", "triggers")["data"]}
+    check("deleted" not in enabled and not enabled["disabled"], f"the triggers are {enabled}")
+    check(len(org.api("GET", "inbound-sources")["data"]) == 1, "a deleted source is back")
+    check(org.api("GET", f"stories/{cancelled}")["status"] == "cancelled", "a cancelled story is back")
+    status, response = org.request("POST", f"{REQUESTS}/{refused_id}/transition", {"toState": APPROVE})
+    check("ENDED_BEFORE_RESTORE" in str(response), f"a rejected request was approved: {status} {response}")
     check(not can_log_in(org, "leaver", PASSWORD), "a deactivated approver is back")
     check(
         "erase-me" not in str(org.events("shop.profile", org.source["store_id"])),

@@ -76,7 +76,7 @@ pub(crate) async fn run(context: &CommandContext, options: Options) -> CommandRe
             .with_hint("write the export to a file and pass the file name"));
     }
     let (export, verified) = tokio::task::block_in_place(|| {
-        export::check(context, options.export.file(), &options.export.policy())
+        export::check(context, options.export.file(), &mut options.export.policy())
     })?;
     verified.warnings.iter().for_each(|warning| output::print_message(&format!("warning: {warning}")));
     let erased = export.erased_count();

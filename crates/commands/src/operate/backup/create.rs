@@ -1,11 +1,13 @@
-//! `bowline backup create`: backs up a store to a destination, with or without its keys.
+//! `bowline backup create`: backs up a store and its keys to a destination.
 //!
-//! Keys are included only with `--include-keys`, and the output says whether they are. Subsystem files, such
-//! as the agent store, are always included, or the output says why not.
+//! The output says what else a recovery needs. Subsystem files, such as the agent store, are always included, or
+//! the output says why not.
 
 use std::path::PathBuf;
 
-use bowline_node::{BackupSource, CreateBackupOptions, DataFolder, SubsystemFileSource, create_backup_until};
+use bowline_node::{
+    BackupSource, Config, CreateBackupOptions, DataFolder, SubsystemFileSource, create_backup_until,
+};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_terminal::context::{CommandContext, interrupt};
 use bowline_terminal::exit::{CommandError, CommandExitCode, CommandResult};
@@ -20,14 +22,15 @@ use crate::verify::store::StoreLocation;
 #[command(after_help = "\
 Backs up the configured store (--config, DATABASE_URL, --data) unless --database-url specifies another. Nodes can
 keep writing: the backup is a point-in-time snapshot. Agent and chain files come from the data folder, through the
-node that uses it. The store is never migrated. Fully restoring a lost machine requires --include-keys.")]
+node that uses it. The store is never migrated. Without a recipient, the key files are encrypted to recovery.key in
+the data folder: copy that file to another machine.")]
 pub(crate) struct Options {
     #[command(flatten)]
     destination: DestinationArgs,
     /// A PostgreSQL database to use instead of the configured store
     #[arg(long, value_name = "URL")]
     database_url: Option<String>,
-    /// Include the data folder's secrets: the sequencer's key and the administrator's
+    /// Without a recipient, store the key files in clear, so that a restore needs no recovery.key
     #[arg(long)]
     include_keys: bool,
     /// Encrypt to this age public key, in addition to backup.recipients; repeatable
@@ -50,13 +53,21 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
         StoreLocation::File(path) => BackupSource::Sqlite(path),
         StoreLocation::Database(url) => BackupSource::Postgres(url),
     };
-    let keys_of = options.include_keys.then(|| config.data.clone());
+    let data = config.data.clone();
+    let stored_elsewhere = files_stored_elsewhere(&config);
     let mut recipients = [options.recipients, config.backup.recipients.clone()].concat();
     recipients.sort_unstable();
     recipients.dedup();
     let files = Some(SubsystemFileSource::Folder(Box::new(config)));
-    let create =
-        CreateBackupOptions { source, key_folder: keys_of, files, recipients, now: SystemClock.now() };
+    let create = CreateBackupOptions {
+        source,
+        data,
+        has_clear_keys: options.include_keys,
+        is_scheduled: false,
+        files,
+        recipients,
+        now: SystemClock.now(),
+    };
     let bar = byte_progress_bar(context, "backed up");
     let created =
         create_backup_until(&destination, &create, &mut progress_reporter(context, &bar), stop_signal())
@@ -67,8 +78,11 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     warn_about_missing_event_logs(&manifest);
     let keys: Vec<_> =
         DataFolder::key_files().filter(|key| manifest.files.iter().any(|file| file.is_key(key))).collect();
+    let keep = [vec![manifest.prerequisites(&create.data)], stored_elsewhere].concat();
     if context.is_json() {
-        output::line(&manifest_json(&manifest).to_string())?;
+        let mut json = manifest_json(&manifest);
+        json["keep"] = keep.into();
+        output::line(&json.to_string())?;
         return Ok(CommandExitCode::Done);
     }
     let parts = manifest.parts.iter().map(|mark| (mark.part.as_str(), mark.description()));
@@ -82,9 +96,11 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
         (
             "keys",
             match keys.as_slice() {
-                [] => "not included: --include-keys adds sequencer.key and admin.key".to_owned(),
-                keys if manifest.is_encrypted() => keys.join(", "),
-                keys => format!("{}: keep this backup as secret as the keys", keys.join(", ")),
+                [] => "none found".to_owned(),
+                keys if manifest.recovery_key.is_some() => {
+                    format!("{}; encrypted to the recovery key", keys.join(", "))
+                }
+                keys => keys.join(", "),
             },
         ),
     ];
@@ -92,8 +108,21 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
         .parts
         .iter()
         .filter_map(|mark| Some(("paused", format!("{} for {} ms", mark.part, mark.paused_ms?))));
-    output::fields(fields.into_iter().chain(parts).chain(pauses))?;
+    let keep = keep.into_iter().map(|item| ("keep", item));
+    output::fields(fields.into_iter().chain(parts).chain(pauses).chain(keep))?;
     Ok(CommandExitCode::Done)
+}
+
+/// Describes the immutable files to which a backup only refers.
+fn files_stored_elsewhere(config: &Config) -> Vec<String> {
+    let places = [
+        ("archived events", &config.archive.destination),
+        #[cfg(feature = "approvals")]
+        ("documents of approvals", &config.approvals.documents.location),
+    ];
+    let describe =
+        |(what, place): (&str, &Option<String>)| Some(format!("the {what} in {}", place.as_ref()?));
+    places.into_iter().filter_map(describe).collect()
 }
 
 /// Resolves on SIGINT or SIGTERM, so that an unfinished upload is aborted before the process exits.

@@ -1,8 +1,8 @@
 //! `bowline backup list` and `bowline backup prune`: list the backups, and remove all but the newest.
 //!
-//! Pruning always keeps at least one backup.
+//! Pruning always keeps at least one backup of each installation, and its newest one with key files.
 
-use bowline_node::{list_backups, prune_backups};
+use bowline_node::{BackupPruneScope, list_backups, prune_backups};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_terminal::confirm::YesArgs;
 use bowline_terminal::context::CommandContext;
@@ -21,7 +21,7 @@ pub(crate) struct ListOptions {
 
 #[derive(Debug, Args)]
 pub(crate) struct PruneOptions {
-    /// Number of backups to keep; at least one
+    /// Number of backups to keep of each installation; the newest one with key files is kept too
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
     #[command(flatten)]
@@ -49,6 +49,7 @@ pub(super) async fn list(context: &CommandContext, options: ListOptions) -> Comm
             match (manifest.is_encrypted(), manifest.has_keys()) {
                 (true, true) => "encrypted, with keys",
                 (true, false) => "encrypted",
+                (false, true) if manifest.recovery_key.is_some() => "with keys, under the recovery key",
                 (false, true) => "with keys",
                 (false, false) => "",
             }
@@ -66,7 +67,9 @@ pub(super) async fn prune(context: &CommandContext, options: PruneOptions) -> Co
         .await?;
     let (destination, _) = options.destination.open(context)?;
     let keep = usize::try_from(options.keep).unwrap_or(usize::MAX);
-    let removed = prune_backups(&destination, keep, SystemClock.now()).await.map_err(to_failure)?;
+    let removed = prune_backups(&destination, keep, BackupPruneScope::All, SystemClock.now())
+        .await
+        .map_err(to_failure)?;
     if context.is_json() {
         output::line(&json!({ "removed": removed }).to_string())?;
         return Ok(CommandExitCode::Done);

@@ -40,7 +40,7 @@ pub(crate) struct Options {
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
-    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    /// A copy of recovery.key, or the age identity file of an encrypted backup [default: the backup.identity_file setting]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
     /// A PostgreSQL database to use instead of the configured store
@@ -69,6 +69,11 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     };
     let was_empty = !fs::read_dir(&config.data).is_ok_and(|mut entries| entries.next().is_some());
     let restore = RestoreOptions {
+        starts_without_key_files: config.backup.accept_new_keys
+            || match to {
+                RestoreDestination::Database { .. } => config.supplies_secrets_key(),
+                RestoreDestination::DataFolder => config.sequencer.signing_key.is_some(),
+            },
         id: options.id,
         to,
         data: config.data.clone(),
@@ -109,7 +114,8 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     }
     let is_member = restored.subsystems.iter().any(|placed| placed.part == "cluster");
     let obstacles = restored.checkpoint_log_obstacles(&config);
-    let reported = report(context, restored, &obstacles);
+    let has_key_files = DataFolder::key_files().any(|name| config.data.join(name).exists());
+    let reported = report(context, restored, has_key_files, &obstacles);
     for obstacle in &obstacles {
         output::print_message(&format!("warning: {obstacle}"));
     }
@@ -137,7 +143,12 @@ fn warn_about_missing_defaults(data: &Path) {
     }
 }
 
-fn report(context: &CommandContext, restored: RestoreReport, log_obstacles: &[String]) -> CommandResult {
+fn report(
+    context: &CommandContext,
+    restored: RestoreReport,
+    has_key_files: bool,
+    log_obstacles: &[String],
+) -> CommandResult {
     print_warnings(&restored.audit.warnings);
     print_warnings(&restored.missing);
     if let Some(problem) = &restored.carry_over_problem {
@@ -188,7 +199,7 @@ fn report(context: &CommandContext, restored: RestoreReport, log_obstacles: &[St
         (
             "keys",
             match restored.keys.as_slice() {
-                [] if restored.manifest.has_keys() && restored.findings.total() == 0 => {
+                [] if has_key_files && restored.findings.total() == 0 => {
                     "the data folder's key files were kept".to_owned()
                 }
                 [] => "none restored: the node starts only if it has the store's keys or can decrypt them"
@@ -209,7 +220,7 @@ fn report(context: &CommandContext, restored: RestoreReport, log_obstacles: &[St
         }
         RevocationCarryOver::NoStore | RevocationCarryOver::Unreadable(_) => {
             format!(
-                "\nIf you revoked any keys after {backup_time}, they are valid again unless a node's data folder remembers them: {REVOKE_AGAIN_HINT}. {NEXT_START_NOTE}"
+                "\nIf you revoked any keys after {backup_time}, they are valid again unless a node's data folder remembers them: {REVOKE_AGAIN_HINT}. {NEXT_START_NOTE} If nothing is carried over, deliveries and calls wait for `bowline rewind accept`."
             )
         }
     });

@@ -19,20 +19,23 @@ use crate::verify::store;
 #[command(after_help = "\
 It also checks that every subsystem can start from the backup and the node's keys, without another node,
 and that the archive has the files that the backup refers to.
-A backup of PostgreSQL is opened only with --scratch-database-url: in one transaction that is rolled back. Without
-it the files are compared with the manifest and their rows are counted.")]
+A backup of PostgreSQL is opened in the configured database, or in --scratch-database-url, in one transaction that is
+rolled back. That needs as much free space as the store takes.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
     #[arg(value_parser = parse_id)]
     id: Option<BackupId>,
     #[command(flatten)]
     destination: DestinationArgs,
-    /// The age identity file for an encrypted backup [default: the backup.identity_file setting]
+    /// A copy of recovery.key, or the age identity file of an encrypted backup [default: the backup.identity_file setting]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// A scratch PostgreSQL database to load the backup into; it is left unchanged
+    /// The PostgreSQL database to open the backup in; it is left unchanged [default: the configured one]
     #[arg(long, value_name = "URL")]
     scratch_database_url: Option<String>,
+    /// For PostgreSQL, only compare the files with the manifest, without checking the store in them
+    #[arg(long, conflicts_with = "scratch_database_url")]
+    files_only: bool,
     /// A folder with space for the unpacked SQLite file [default: the system's temporary folder]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
@@ -45,7 +48,12 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     let (destination, config) = options.destination.open(context)?;
     let scratch = BackupVerifyOptions {
         folder: options.scratch,
-        database: options.scratch_database_url.map(Secret::new),
+        database: options
+            .scratch_database_url
+            .map(Secret::new)
+            .or(config.store.url)
+            .filter(|_| !options.files_only),
+        data: config.data,
         identity_file: options.identity.or(config.backup.identity_file),
     };
     let scope = AuditScope { stream: None, quick: options.quick };
@@ -59,6 +67,15 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     .await;
     bar.finish_and_clear();
     let verified = verified?;
+    if verified.audit.is_none() && !options.files_only {
+        return Err(CommandError::usage(
+            "the backup's files are intact, but its store was not checked, because no database is configured",
+        )
+        .with_hint("pass --scratch-database-url URL, or --files-only"));
+    }
+    if verified.manifest.engine == "sqlite" && !verified.manifest.has_keys() {
+        output::print_message("warning: the backup has no key files, so it cannot recover a lost machine");
+    }
     let is_clean = verified.is_clean();
     let archive_files = verified.audit.as_ref().map_or(&[][..], |report| &report.archive_files);
     let archive_problem = find_archive_files(&config.archive, archive_files).await.err();
@@ -78,9 +95,7 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
         store::print_findings(&verified.missing)?;
         match &verified.audit {
             Some(report) => store::print_report(report, scope)?,
-            None => output::line(
-                "the rows were counted, but the store was not opened: see --scratch-database-url",
-            )?,
+            None => output::line("the rows were counted, but the store was not opened")?,
         }
         let written = verified.manifest.schema_version;
         if verified.audit.as_ref().is_some_and(|report| report.schema_version != written) {

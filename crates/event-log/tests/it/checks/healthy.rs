@@ -180,7 +180,12 @@ pub(super) fn healthy() -> EventLogFacts {
         node_clock: Ok(clock),
         store: Ok(store()),
         database_clock: Ok(clock),
-        backup: Ok(BackupFacts { location: "backups".to_owned(), newest: Some(at(NOW - 3_600 * SECOND)) }),
+        backup: Ok(BackupFacts {
+            lacks_keys: false,
+            needs_recovery_key: true,
+            location: "backups".to_owned(),
+            newest: Some(at(NOW - 3_600 * SECOND)),
+        }),
         now: at(NOW),
     }
 }

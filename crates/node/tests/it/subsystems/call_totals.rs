@@ -107,7 +107,7 @@ async fn call_needs_approval_once_cumulative_amount_exceeds_the_limit(database: 
 
     for when in [total("soon", 1), json!({ "total": "amount", "op": "gt", "value": 1 })] {
         let approval = json!({ "role": "APPROVER", "when": when });
-        let definition = json!({ "action_type": "rest", "config": { "url": receiver.url() }, "callers": [], "approval": approval });
+        let definition = json!({ "action_type": "rest", "config": { "url": receiver.url() }, "secrets": {}, "callers": [], "approval": approval });
         rig.admin.put("/api/v1/actions/invalid", definition).await.assert_error(400, "INVALID_FIELD_VALUE");
     }
     rig.stop().await;

@@ -218,9 +218,15 @@ async fn repeated_success_is_joined_or_needs_a_key(database: Arc<TestDatabase>) 
 
     call_until_finished(&rig, "write", json!({ "text": "b" })).await;
     let [read, again] = ambiguous_request(&rig.admin, "write", json!({ "text": "a" })).await;
-    assert_eq!(call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": read })).await, first);
+    assert_eq!(
+        call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": read })).await,
+        first
+    );
     assert_eq!(receiver.count(), 2);
-    assert_ne!(call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": again })).await, first);
+    assert_ne!(
+        call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": again })).await,
+        first
+    );
     call_until_finished(&rig, "write", json!({ "text": "a", "idempotency_key": "again" })).await;
     assert_eq!(receiver.count(), 4);
 

@@ -16,7 +16,7 @@ on_both_stores! {
     arguments_are_never_dropped,
     approved_request_is_sent_with_its_secrets,
     invalid_definitions_and_calls_are_rejected,
-    undeclared_secrets_stay_hidden,
+    secrets_in_urls_and_bodies_stay_hidden,
     only_credential_rotation_keeps_waiting_calls,
 }
 
@@ -159,13 +159,19 @@ async fn invalid_definitions_and_calls_are_rejected(database: Arc<TestDatabase>)
     rig.stop().await;
 }
 
-async fn undeclared_secrets_stay_hidden(database: Arc<TestDatabase>) {
+async fn secrets_in_urls_and_bodies_stay_hidden(database: Arc<TestDatabase>) {
     let rig = InProcessTestNode::start_with(&database, |config| config.approvals.enabled = true).await;
     let receiver = RecordingHttpReceiver::start().await;
     require_review(&rig, &receiver).await;
-    let config =
-        json!({ "url": format!("{}hush?a=hush", receiver.url()), "body_template": { "pin": "hush" } });
-    rig.define_action("pay", "", json!({ "config": config, "approval": { "workflow": "Review" } })).await;
+    let url = receiver.url() + "{{ secrets.key }}?a={{ secrets.key }}";
+    let config = json!({ "url": url, "body_template": { "pin": "{{ secrets.key }}" } });
+    let secrets = json!({ "key": "hush" });
+    rig.define_action(
+        "pay",
+        "",
+        json!({ "secrets": secrets, "config": config, "approval": { "workflow": "Review" } }),
+    )
+    .await;
 
     let writer = rig.operator.create_key(rig.stream.tenant_id, json!({})).await;
     for path in ["/api/v1/actions", "/api/v1/actions/pay"] {
@@ -189,7 +195,8 @@ async fn undeclared_secrets_stay_hidden(database: Arc<TestDatabase>) {
     // Repeated failures open a circuit breaker, which is named after its endpoint.
     receiver.queue_statuses(&[503; 20]);
     let failing = json!({ "url": config["url"], "max_attempts": 20, "retry_secs": [0] });
-    rig.define_action("failing", "", json!({ "config": failing, "idempotent": true })).await;
+    rig.define_action("failing", "", json!({ "secrets": secrets, "config": failing, "idempotent": true }))
+        .await;
     rig.start_call("failing", request("k", json!({}))).await;
     let breakers = async || writer.get("/api/v1/deliveries/circuit-breakers").await.success().to_string();
     until(async || breakers().await.contains("127.0.0.1")).await;
@@ -211,7 +218,6 @@ async fn only_credential_rotation_keeps_waiting_calls(database: Arc<TestDatabase
         (json!({ "config": { "url": format!("{url}?account=acct_VALUE") } }), false),
         (json!({ "config": { "url": format!("{url}accounts/0123456789abcdefghijVALUE") } }), false),
         (json!({ "config": { "url": url, "headers": { "Stripe-Account": "acct_VALUE" } } }), false),
-        (json!({ "config": { "url": url, "headers": { "Authorization": "Bearer VALUE" } } }), true),
         (declared(json!({ "url": format!("{url}?to={{{{ secrets.key }}}}") })), false),
         (declared(json!({ "url": url, "body_template": ["{{ secrets.key }}"] })), false),
         (declared(json!({ "url": url, "headers": { "Authorization": "Bearer {{ secrets.key }}" } })), true),

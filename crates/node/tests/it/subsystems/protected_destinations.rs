@@ -72,7 +72,7 @@ fn endpoint(url: &str) -> Value {
 }
 
 fn reviewed_action(action_type: &str, config: Value) -> Value {
-    json!({ "action_type": action_type, "config": config, "callers": ["client:*"], "approval": { "workflow": "Review" } })
+    json!({ "action_type": action_type, "config": config, "secrets": {}, "callers": ["client:*"], "approval": { "workflow": "Review" } })
 }
 
 async fn create(client: &NodeTestClient, collection: &str, body: Value) -> Value {

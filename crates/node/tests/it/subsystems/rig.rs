@@ -179,8 +179,7 @@ impl InProcessTestNode {
 
     /// Defines a `rest` action that any client may call. The members of `overrides` replace those of the definition.
     pub(crate) async fn define_action(&self, name: &str, url: &str, overrides: Value) {
-        let mut definition =
-            json!({ "action_type": "rest", "config": { "url": url }, "callers": ["client:*"] });
+        let mut definition = json!({ "action_type": "rest", "config": { "url": url }, "secrets": {}, "callers": ["client:*"] });
         for (member, value) in overrides.as_object().unwrap() {
             definition[member] = value.clone();
         }
