@@ -88,8 +88,8 @@ test("a story opens by the ID of any step, follows its approval, and is proven",
   await page.locator("#step-3:focus").waitFor();
 
   const [download] = await Promise.all([page.waitForEvent("download"), button(page, "Download proof").click()]);
-  expect(execFileSync(program("BINARY"), ["verify", "bundle", await download.path()]).toString()).toMatch(
-    /`refund` succeeded.*the bundle is valid/s,
+  expect(execFileSync(program("BINARY"), ["verify", "bundle", "--unpinned", await download.path()]).toString()).toMatch(
+    /`refund` succeeded.*the bundle is consistent/s,
   );
   for (const place of [`story?id=${request}`, `event?id=${id}`, `events?${node.ofStream}&open=${id}`]) {
     await open(page, place);

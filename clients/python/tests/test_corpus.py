@@ -33,16 +33,16 @@ class Corpus(unittest.TestCase):
             }
             with self.subTest(case["name"]), (ROOT / case["files"][0]).open("rb") as file:
                 if case["exit"] == 0:
-                    verify_export(file, sequencer_keys=keys, agent_keys=agent_keys)
+                    verify_export(file, sequencer_keys=keys, agent_keys=agent_keys, unpinned=True)
                 else:
-                    self.assertRaises(ExportError, verify_export, file, sequencer_keys=keys, agent_keys=agent_keys)
+                    self.assertRaises(ExportError, verify_export, file, sequencer_keys=keys, agent_keys=agent_keys, unpinned=True)
 
     def test_the_independent_export_verifier_leaves_checkpoints_unproven(self):
         exports = [case for case in CASES.values() if case["command"] == "export" and "witness_policy" in case["policy"]]
         self.assertGreater(len(exports), 5)
         for case in exports:
             with self.subTest(case["name"]), (ROOT / case["files"][0]).open("rb") as file:
-                self.assertIn("checkpoint", verify_export(file).unproven)
+                self.assertIn("checkpoint", verify_export(file, unpinned=True).unproven)
 
     def test_verify_bundle_enforces_agent_keys(self):
         honest, forged = CASES["bundle of a pinned author"], CASES["bundle with a second key"]

@@ -23,7 +23,7 @@ def verify(index, replacement, version=3):
     values = [{**HEADER, "bowline_export": version}, *BODY[:index], *replacement, *BODY[index + 1 :]]
     lines = [json.dumps(value).encode() + b"\n" for value in values]
     end = {**END["end"], "content_hash": hashlib.sha256(b"".join(lines)).hexdigest()}
-    return ves.verify_export([*lines, json.dumps({"end": end}).encode()])
+    return ves.verify_export([*lines, json.dumps({"end": end}).encode()], unpinned=True)
 
 
 class Erasures(unittest.TestCase):

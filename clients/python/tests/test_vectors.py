@@ -97,7 +97,7 @@ class Vectors(unittest.TestCase):
         self.assertGreaterEqual(len(files), 8)
         for file in files:
             text = file.read_text("utf-8")
-            report = ves.verify_export(lines(text))
+            report = ves.verify_export(lines(text), unpinned=True)
             self.assertEqual(report.unproven.get("event.ambiguous_payload", 0), text.count('{"a":1,"a":1}'))
 
     def test_only_a_stored_payload_may_be_ambiguous(self):
@@ -114,7 +114,7 @@ class Vectors(unittest.TestCase):
                 ves.verify_export(lines(text), sequencer_keys=[AGENT_KEY])
         for broken in VECTORS["broken_exports"]:
             with self.assertRaises(ves.ExportError, msg=broken["what"]) as raised:
-                ves.verify_export(lines(broken["text"]))
+                ves.verify_export(lines(broken["text"]), unpinned=True)
             self.assertEqual(raised.exception.sequence_number, broken["sequence_number"], broken["what"])
 
     def test_a_resaved_export_verifies_and_a_damaged_one_does_not(self):
@@ -125,10 +125,10 @@ class Vectors(unittest.TestCase):
             lambda text: "\ufeff\n" + text.replace("\n", " \t\n\r\n") + " ",
             str.rstrip,
         ):
-            self.assertEqual(ves.verify_export(lines(resave(valid))), ves.verify_export(lines(valid)))
+            self.assertEqual(ves.verify_export(lines(resave(valid)), unpinned=True), ves.verify_export(lines(valid), unpinned=True))
             for damaged in (valid[:-2], valid + "x", *(broken["text"] for broken in VECTORS["broken_exports"])):
                 with self.assertRaises(ves.ExportError):
-                    ves.verify_export(lines(resave(damaged)))
+                    ves.verify_export(lines(resave(damaged)), unpinned=True)
 
     def test_a_utf16_export_names_its_encoding(self):
         for encoding in ("utf-16-le", "utf-16-be"):

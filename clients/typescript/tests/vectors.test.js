@@ -91,7 +91,7 @@ test("exports are whole or name their fault", async () => {
     await assert.rejects(ves.verifyExport(pieces(text), { sequencerKeys: [agentKey] }), ves.ExportError);
   }
   for (const { what, text, sequence_number } of vectors.broken_exports) {
-    const error = await ves.verifyExport(pieces(text)).catch((thrown) => thrown);
+    const error = await ves.verifyExport(pieces(text), { unpinned: true }).catch((thrown) => thrown);
     assert(error instanceof ves.ExportError, what);
     assert.equal(error.sequenceNumber ?? null, sequence_number, `${what}: ${error.message}`);
   }
@@ -142,7 +142,7 @@ test("exports of every release verify", async () => {
   assert.ok(names.length >= 8);
   for (const name of names) {
     const content = readFileSync(new URL(name, fixtures));
-    const { unproven } = await ves.verifyExport([content]);
+    const { unproven } = await ves.verifyExport([content], { unpinned: true });
     assert.equal(unproven.has("event.ambiguous_payload"), content.includes('{"a":1,"a":1}'), name);
   }
 });
@@ -157,7 +157,7 @@ test("only a stored payload may be ambiguous", () => {
 test("a re-saved export verifies and a damaged one does not", async () => {
   const { valid } = vectors.exports;
   // The first chunk ends inside the byte order mark.
-  const verify = (text) => ves.verifyExport([Buffer.from(text).subarray(0, 1), Buffer.from(text).subarray(1)]);
+  const verify = (text) => ves.verifyExport([Buffer.from(text).subarray(0, 1), Buffer.from(text).subarray(1)], { unpinned: true });
   for (const resave of [
     (text) => `\ufeff${text}`,
     (text) => text.replaceAll("\n", "\r\n"),
@@ -174,7 +174,7 @@ test("a re-saved export verifies and a damaged one does not", async () => {
 test("a UTF-16 export needs its byte order mark", async () => {
   const content = Buffer.from(`\ufeff${vectors.exports.valid}`, "utf16le");
   for (const bytes of [content, Buffer.from(content).swap16()]) {
-    assert.equal((await ves.verifyExport([bytes])).sequenceEnd, 3);
+    assert.equal((await ves.verifyExport([bytes], { unpinned: true })).sequenceEnd, 3);
     await assert.rejects(ves.verifyExport([bytes.subarray(2)]), /UTF-16 without a byte order mark/);
   }
 });
@@ -210,7 +210,7 @@ test("an erased payload needs its own erasure, signed by the sequencer", async (
       const values = [{ ...header, bowline_export }, ...body.flatMap((one) => (one === line ? replacement : [one]))];
       const text = values.map((value) => `${JSON.stringify(value)}\n`).join("");
       const content_hash = createHash("sha256").update(text).digest("hex");
-      return ves.verifyExport([Buffer.from(text + JSON.stringify({ end: { ...end, content_hash } }))]);
+      return ves.verifyExport([Buffer.from(text + JSON.stringify({ end: { ...end, content_hash } }))], { unpinned: true });
     };
     const event = { ...line.event, payload: null, payload_encrypted: undefined, payload_removed: true };
     const { event_id, sequence_number } = event;

@@ -29,7 +29,7 @@ export default async function (): Promise<void> {
     const [browser, cli]: [number[], number[]] = [[], []];
     for (let run = 0; run < RUNS; run += 1) {
       const start = performance.now();
-      execFileSync(String(process.env.BOWLINE_TEST_BINARY), ["verify", "bundle", "-"], { input });
+      execFileSync(String(process.env.BOWLINE_TEST_BINARY), ["verify", "bundle", "-", "--unpinned"], { input });
       cli.push(performance.now() - start);
       browser.push(await page.evaluate(dropAndWait, input));
     }

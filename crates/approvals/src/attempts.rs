@@ -191,6 +191,17 @@ mod tests {
     }
 
     #[test]
+    fn guesses_from_a_shared_private_address_do_not_lock_out_another_account() {
+        let attempts = SignInRateLimiter::default();
+        let admit = |name: &str| attempts.admit(name, [172, 17, 0, 1].into(), 2).is_ok();
+        for n in 0..50 {
+            admit(&format!("guess{n}"));
+        }
+        assert!(admit("ann"));
+        assert!(!admit("ann"), "only a refunded attempt leaves the account spared");
+    }
+
+    #[test]
     fn full_table_keeps_lockouts_and_limits_new_names() {
         let attempts = SignInRateLimiter::default();
         let start = Instant::now();

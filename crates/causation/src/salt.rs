@@ -14,3 +14,17 @@ pub fn payload_salt(key: &SecretKey, event_id: EventId) -> String {
     let mac = Hmac::<Sha256>::new(&padded_key.into()).chain_update("BOWLINE_PAYLOAD_SALT_V1");
     hex::encode(&mac.chain_update(event_id.as_bytes()).finalize().into_bytes()[..SALT_BYTES])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn salt_depends_on_exactly_the_key_and_the_event() {
+        let (key, event_id) = (SecretKey::from_seed([1; 32]), EventId::random());
+        let salt = payload_salt(&key, event_id);
+        assert_eq!(salt, payload_salt(&key, event_id));
+        assert_ne!(salt, payload_salt(&key, EventId::random()));
+        assert_ne!(salt, payload_salt(&SecretKey::from_seed([2; 32]), event_id));
+    }
+}

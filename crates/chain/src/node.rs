@@ -318,11 +318,12 @@ fn check_min_followers(
 ) -> Result<(), ChainNodeBuildError> {
     let mut nodes: std::collections::BTreeSet<&Account> =
         config.sequencers.iter().chain(&config.followers).collect();
-    if matches!(role, ChainNodeRole::Sequencer { .. }) {
+    let is_sequencer = matches!(role, ChainNodeRole::Sequencer { .. });
+    if is_sequencer {
         nodes.insert(&own);
     }
     let wanted = config.required_followers();
-    let listed = nodes.len().saturating_sub(1);
+    let listed = nodes.len() - usize::from(is_sequencer || !config.sequencers.is_empty());
     if wanted > listed {
         return Err(ChainNodeBuildError::Setting(format!(
             "chain.min_followers is {wanted}, but chain.sequencers and chain.followers list {listed} keys besides the sequencer's; add the followers' keys"

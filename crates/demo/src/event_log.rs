@@ -143,7 +143,7 @@ pub(crate) fn report(
         None => String::new(),
     };
     output::print_message(&format!(
-        "\nNext:\n  {bowline} verify export {}\n{against}  {bowline} serve --data {data} &\n  \
+        "\nNext:\n  {bowline} --data {data} verify export {}\n{against}  {bowline} serve --data {data} &\n  \
          {bowline} --data {data} head\n  \
          {bowline} --data {data} tail --tenant {tenant} --store {store} --no-follow\n  \
          echo '{{\"hello\":\"line\"}}' | {bowline} --data {data} append",

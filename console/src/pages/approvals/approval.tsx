@@ -260,7 +260,7 @@ function Details({ who, found, trail }: Props & { trail: ApprovalSchema["TrailLi
         To check the proof offline, an auditor also needs the sequencer's public key, which operators find under System,
         Configuration. Send it separately from the file.
       </p>
-      <Copyable text={shell`bowline verify approval ${proofFileName(id)}`} />
+      <Copyable text={shell`bowline verify approval ${proofFileName(id)} --sequencer-key HEX`} />
       <CommandLine
         command={shell`bowline approvals show ${id}`}
         url={address("approvals/workflow-instances/{id}", { id })}

@@ -107,7 +107,7 @@ pub(crate) async fn a_forced_promotion_first_fetches_the_blocks_of_other_followe
     let follows = |peers: Value| config(json!({"mode": "follower", "peers": peers, "min_followers": 1}));
     let knows_one = follows(json!([url(&first)]));
     let knows_both = follows(json!([url(&first), url(&second)]));
-    let sequencer = one.start(&config(json!({"min_followers": 1})), Some(first)).await;
+    let sequencer = one.start(&config(json!({"followers": [account_of(&node_key(2))]})), Some(first)).await;
     wait_until_funded(&sequencer).await;
     let current = two.start(&knows_one, Some(second)).await;
     let lagging = three.start(&knows_both, None).await;

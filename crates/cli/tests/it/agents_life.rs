@@ -149,6 +149,8 @@ pub(crate) async fn upgrades_lose_no_messages_and_bad_canary_rolls_back(site: Ar
         json!({ "stages": [{ "percent": 100, "secs": 60 }], "rollback_on": { "error_percent": 1.0 } });
     let started = team.deploy("crasher", "echo", json!({ "strategy": { "canary": canary } })).await;
     let deployment = format!("/api/v1/agent-deployments/{}", started["deployment_id"].as_str().unwrap());
+    let audited = team.api.get("/api/v1/audit-log?subject=echo").await.json();
+    assert_eq!(audited["data"][0]["action"], "agent.deployment_began");
     let panic = json!({ "how": "panic" });
     until(async || {
         assert_eq!(team.invoke_for_reply("echo", &panic).await["content"], panic);

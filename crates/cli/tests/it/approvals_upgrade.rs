@@ -90,7 +90,7 @@ pub(crate) async fn upgrade_corrects_requests_wrongly_stored_as_approved(site: A
     until(async || announced().await == [json!([pending, "approval.rejected"])]).await;
 
     site.write("proof.json", unpack(include_bytes!("../fixtures/legacy-outcomes/rejected.json.gz")));
-    let verified = run("verify approval proof.json").await;
+    let verified = run("verify approval proof.json --unpinned").await;
     assert!(
         verified.assert_exit_code(0).stdout.contains("APPROVED for this request; it is REJECTED"),
         "{verified:?}"

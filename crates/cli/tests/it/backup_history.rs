@@ -89,8 +89,9 @@ pub(crate) async fn every_released_backup_verifies_and_restores(site: Arc<TestEn
 
 pub(crate) async fn every_released_export_verifies(site: Arc<TestEnvironment>) {
     for folder in releases().iter().flat_map(|release| [release.join("sqlite"), release.join("postgres")]) {
-        bowline(&folder, &["verify", "export", "export.ndjson"]).await.assert_exit_code(0);
-        let verified = bowline(&folder, &["verify", "export", "export-edge-cases.ndjson"]).await;
+        bowline(&folder, &["verify", "export", "export.ndjson", "--unpinned"]).await.assert_exit_code(0);
+        let verified =
+            bowline(&folder, &["verify", "export", "export-edge-cases.ndjson", "--unpinned"]).await;
         assert_eq!(
             verified.assert_exit_code(0).stdout.contains("duplicate key"),
             duplicate_keys(&folder) > 0,

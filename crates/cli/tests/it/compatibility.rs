@@ -197,7 +197,7 @@ pub(crate) async fn inclusion_proof_without_event_is_valid(site: Arc<TestEnviron
     proof.as_object_mut().unwrap().retain(|name, _| original.contains(&name.as_str()));
     site.write("proof.json", proof.to_string());
     let online = node.api().post("/api/v1/ves/proofs/verify", proof.to_string()).await.json();
-    for verdict in [online, CliUser::new(&site, &node).run_json("verify proof proof.json").await] {
+    for verdict in [online, CliUser::new(&site, &node).run_json("verify proof proof.json --unpinned").await] {
         assert_eq!((&verdict["valid"], &verdict["event_checked"]), (&json!(true), &json!(false)));
     }
 }

@@ -105,7 +105,8 @@ async fn assert_valid_after_correction(
     let good = correction["batch_id"].as_str().unwrap();
     let proof = api.get(&author.path("proofs/2", "")).await.json();
     assert_eq!(proof["batch_id"], good);
-    let proof = person.run_with_stdin(&proof.to_string(), "verify proof - --output json").await.json(0);
+    let proof =
+        person.run_with_stdin(&proof.to_string(), "verify proof - --unpinned --output json").await.json(0);
     assert_eq!(proof["path_valid"], true);
     let named = api.get(&author.path("proofs/2", &format!("&batch_id={bad}"))).await;
     assert!(named.assert_error(409, "COMMITMENT_CORRECTED").contains(good));

@@ -28,6 +28,7 @@ on_both! {
         a_retired_chain_passes_the_health_checks,
         cli_rescans_a_range_of_indexed_blocks,
         a_chains_events_are_proven_like_any_others,
+        a_new_chains_history_fires_no_trigger,
         backtest_shows_when_a_trigger_would_have_fired,
     }
     triggers_followed {

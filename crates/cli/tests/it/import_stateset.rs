@@ -322,7 +322,17 @@ pub(crate) async fn import_reports_damaged_rows_and_resumes_after_repair(site: A
              ALTER TABLE api_keys ADD COLUMN allowed_networks text DEFAULT '192.0.2.0/24'"
         ))
         .await;
+    // Only on PostgreSQL can a node run during an import.
+    let mut running = None;
+    if site.database_url().is_some() {
+        running = Some(site.node_spec("data").start().await);
+    }
     let report = source.import(&site, &[]).await.json(1);
+    if let Some(node) = running {
+        let appended = original.author.ingest(&node.api(), &original.author.events(1)).await;
+        assert_eq!(appended.events_accepted, 0, "the event took a number that the original has assigned");
+        stop(node).await;
+    }
     assert_eq!(report["counts"]["events"]["imported"], 19);
     assert_eq!(report["counts"]["commitments"]["imported"], 1);
     for words in [

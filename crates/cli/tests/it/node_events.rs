@@ -78,34 +78,21 @@ pub(crate) async fn clients_cannot_use_the_nodes_stores_and_signers(site: Arc<Te
 
 pub(crate) async fn only_the_nodes_events_are_signed_by_the_node(site: Arc<TestEnvironment>) {
     let shop = PurchaseExampleFixture::start(&site, "").await;
-    let apply = async |signer_of_any: Value| {
-        let endpoint = |name: &str, signer: Value| {
-            let config =
-                json!({ "url": shop.receiver.url(&format!("/{name}")), "signing_secrets": [SECRET] });
-            json!({ "name": name, "event_types": [APPROVED], "signed_by": signer, "config": config })
-        };
-        let event = json!({ "event_type": APPROVED, "entity_type": "approval_outcome", "entity_id": "1", "payload": { "workflowName": "Purchase" } });
-        let relay = json!({
-            "name": "relay", "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": "relay" }],
-            "actions": [{ "action_type": "append_event", "config": event }],
-        });
-        let file = json!({ "endpoints": [endpoint("node", json!("node")), endpoint("any", signer_of_any)], "triggers": [relay] });
-        site.write("hooks.json", file.to_string());
-        shop.run(&["apply", "-f", "hooks.json"])
-            .await
-            .assert_exit_code(0)
-            .stderr
-            .matches("add `signed_by: node`")
-            .count()
+    let endpoint = |name: &str, signer: Value| {
+        let config = json!({ "url": shop.receiver.url(&format!("/{name}")), "signing_secrets": [SECRET] });
+        json!({ "name": name, "event_types": [APPROVED], "signed_by": signer, "config": config })
     };
-    let doctor_warns =
-        async || run_store_command(&site, &shop.node, "doctor --check signed_by").await.contains(APPROVED);
-    let manifest = json!({ "events": [APPROVED], "signed_by": "node" });
+    let event = json!({ "event_type": APPROVED, "entity_type": "approval_outcome", "entity_id": "1", "payload": { "workflowName": "Purchase" } });
+    let relay = json!({
+        "name": "relay", "registry": "line", "conditions": [{ "condition_type": "event_type_equals", "value": "relay" }],
+        "actions": [{ "action_type": "append_event", "config": event }],
+    });
+    let file = json!({ "endpoints": [endpoint("node", json!("node")), endpoint("default", Value::Null)], "triggers": [relay] });
+    site.write("hooks.json", file.to_string());
+    shop.run(&["apply", "-f", "hooks.json"]).await.assert_exit_code(0);
     AgentTestOrganization { api: shop.api() }
-        .deploy("echo", "listener", json!({ "manifest": manifest }))
+        .deploy("echo", "listener", json!({ "manifest": { "events": [APPROVED] } }))
         .await;
-    assert_eq!((apply(json!("node")).await, doctor_warns().await), (0, false));
-    assert_eq!((apply(Value::Null).await, doctor_warns().await), (1, true));
 
     let marks = |path: &str| -> Vec<bool> {
         let requests = shop.receiver.received().into_iter().filter(|request| request.path == path);
@@ -124,16 +111,14 @@ pub(crate) async fn only_the_nodes_events_are_signed_by_the_node(site: Arc<TestE
         });
         imitations.push(shop.append(APPROVED, payload).await);
     }
-    until(async || marks("/any").len() == 3).await;
-    for id in imitations {
-        assert_eq!(deliveries(&id).await, 1);
-    }
 
     let order = shop.append_order().await;
     shop.decide(&shop.until_step(&order, "approval.started").await, true).await;
     let genuine = shop.until_step(&order, APPROVED).await;
-    until(async || marks("/any").len() == 4 && marks("/node") == [true] && marks("/purchases") == [true])
-        .await;
+    until(async || ["/default", "/node", "/purchases"].iter().all(|path| marks(path) == [true])).await;
+    for id in imitations {
+        assert_eq!(deliveries(&id).await, 0);
+    }
 
     // A client's event with the same ID does not replace the node's event in a lookup.
     let twin = Draft {
@@ -142,6 +127,5 @@ pub(crate) async fn only_the_nodes_events_are_signed_by_the_node(site: Arc<TestE
         ..shop.author.draft("{}")
     };
     assert_eq!(shop.author.ingest(&shop.node.api(), &[shop.author.sign(twin)]).await.events_accepted, 1);
-    assert_eq!(marks("/any"), [false, false, false, true]);
     assert_eq!((deliveries(&genuine).await, shop.counter_value().await), (4, 1));
 }

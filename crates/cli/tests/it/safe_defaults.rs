@@ -262,6 +262,9 @@ pub(crate) async fn a_strangers_file_is_not_verified(site: Arc<TestEnvironment>)
             "unpinned"
         );
     }
+    let down = closed_url();
+    let refused = verify(format!("approvals inbox --url {down} --api-key a-reviewers-token")).await;
+    assert!(refused.stderr.contains(&format!("{down}/approvals")), "{refused:?}");
     let mistyped = format!("{}:1:{}", bowline_types::AgentId::random(), org.author.key.public());
     let refused = verify(format!("verify bundle story.json --strict --agent-key {mistyped}")).await;
     assert!(refused.assert_exit_code(1).stderr.contains("has no event in the file"), "{refused:?}");

@@ -341,6 +341,28 @@ impl TriggerCliUser {
     }
 }
 
+pub(crate) async fn a_new_chains_history_fires_no_trigger(site: Arc<TestEnvironment>) {
+    let chain = Anvil::start(&["--timestamp", "1700000000"]);
+    let registry = TestReputationRegistry::deploy(&chain).await;
+    registry.give_feedback(1, 2_000, "history").await;
+    let receiver = TestWebhookReceiver::start().await;
+    let without_chain =
+        site.node_spec("data").config(crate::triggers_api::ALLOW_LOOPBACK_SETTINGS).start().await;
+    let low =
+        json!([{ "condition_type": "score_threshold", "field": "score", "operator": "<", "value": 50 }]);
+    TriggerCliUser::new(&site, &without_chain).create_trigger(&site, low, &receiver.url("/hook")).await;
+    crate::backups::stop(without_chain).await;
+
+    let node = site.node_spec("data").config(&settings(&registry)).start().await;
+    let api = node.api().with_header("x-organization-id", ORGANIZATION);
+    until_indexed(&api, &registry).await;
+    registry.give_feedback(1, 2_000, "present").await;
+    receiver.until_received(1).await;
+    let deliveries = api.get("/api/v1/deliveries").await.json()["data"].take();
+    assert_eq!(deliveries.as_array().unwrap().len(), 1);
+    assert!(receiver.received()[0].json().to_string().contains("present"));
+}
+
 pub(crate) async fn backtest_shows_when_a_trigger_would_have_fired(site: Arc<TestEnvironment>) {
     let chain = Anvil::start(&[]);
     let registry = TestReputationRegistry::deploy(&chain).await;

@@ -252,7 +252,7 @@ pub(crate) async fn conflicting_stream_history_fails_verification(site: Arc<Test
     author.append_events(&forged, 6).await;
     author.commit(&forged, None, None).await.json();
     export(&site, &forged, &author, "", "fork.ndjson").await;
-    bowline(&site.path(""), &["verify", "export", "fork.ndjson"]).await.assert_exit_code(0);
+    bowline(&site.path(""), &["verify", "export", "fork.ndjson", "--unpinned"]).await.assert_exit_code(0);
     let output = verifier.run("fork.ndjson", &[]).await;
     let words =
         "the chain has a conflicting history for the stream: different data is committed up to event 6";

@@ -9,7 +9,7 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../verify/corpus/audit.
 
 fn verify(file: &str, options: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bowline"));
-    command.env_clear().args(["verify", "audit", file]).args(options).output().unwrap()
+    command.env_clear().args(["verify", "audit", file, "--unpinned"]).args(options).output().unwrap()
 }
 
 fn stdout(options: &[&str]) -> String {

@@ -46,6 +46,7 @@ fn command(case: &Value, folder: &Path) -> Command {
         command.arg("--monitor-status").arg(path);
     }
     command.args((policy["strict"] == true).then_some("--strict"));
+    command.args((case["verdict"] == "unpinned" && policy["strict"] != true).then_some("--unpinned"));
     command.args((policy["proven_calls"] == true).then_some("--proven-calls"));
     command
 }
@@ -75,6 +76,7 @@ fn monitor_head_suffices_to_reject_truncated_export() {
     {
         let mut case = cases().into_iter().find(|case| case["name"] == name).unwrap();
         case["policy"] = serde_json::json!({ "checkpoints": case["policy"]["checkpoints"] });
+        case["verdict"] = "unpinned".into();
         let output = command(&case, folder.path()).output().unwrap();
         assert_eq!(output.status.code(), Some(exit), "{output:?}");
     }

@@ -81,7 +81,7 @@ async fn other_implementations_cosign_and_verify(site: Arc<TestEnvironment>) {
         .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python/src"))
         .current_dir(site.path(""));
     let program = "import bowline_ves as v
-print(v.verify_export(open('export', 'rb')).unproven['checkpoint'])
+print(v.verify_export(open('export', 'rb'), unpinned=True).unproven['checkpoint'])
 print(v.verify_files({'export': open('export', 'rb').read()}, witness_policy=open('policy').read()).details['checkpoint']['origin'])";
     assert_eq!(stdout(python.args(["-B", "-c", program])).await, format!("1\n{LOG_ORIGIN}\n"));
 }

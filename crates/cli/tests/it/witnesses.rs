@@ -231,8 +231,13 @@ pub(crate) fn other_log_key() -> String {
 
 async fn an_outage_and_key_rotations_lose_nothing(site: Arc<TestEnvironment>) {
     let supplier = WitnessOperator::new(&site).await;
-    let node = site.node_spec("data").config(&supplier.settings()).start().await;
+    let settings = supplier.settings() + "line: {commitments: {events: 3}}";
+    let mut node = site.node_spec("data").config(&settings).start().await;
     let author = TestEventAuthor::registered(&node.api()).await;
+    // With witnesses, a stream is committed without being asked.
+    let unclaimed = author.in_other_store();
+    unclaimed.append_events(&node.api(), 3).await;
+    until(async || unclaimed.head(&node.api()).await["committed_sequence"] == 3).await;
     let operator = admin(&site, &node);
     commit(&node, &author).await;
     until(async || operator.run("doctor --check checkpoints").await.stdout.contains("unreachable")).await;
@@ -261,6 +266,11 @@ async fn an_outage_and_key_rotations_lose_nothing(site: Arc<TestEnvironment>) {
     );
 
     drop(witness);
+    node.kill();
+    let node = node.restart().await;
+    let operator = admin(&site, &node);
+    until(async || operator.run("doctor --check checkpoints").await.stdout.contains("quorum of witnesses"))
+        .await;
     let _witness = supplier.start(&node, &author).await;
     let keys = log_keys(&operator).await;
     assert_eq!(operator.run_json("checkpoints rotate-key --finish").await["keys"], json!([keys[1]]));

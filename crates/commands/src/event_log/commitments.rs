@@ -76,7 +76,7 @@ pub(crate) struct CreateOptions {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example: prove that event 17 is in the event log, and check it offline:\n  \
-                        bowline commitments proof 17 --out proof.json && bowline verify proof proof.json --event event.json")]
+                        bowline commitments proof 17 --out proof.json && bowline verify proof proof.json --event event.json --root HEX")]
 pub(crate) struct ProofOptions {
     /// The event's sequence number
     sequence_number: u64,
@@ -213,7 +213,8 @@ async fn proof(context: &CommandContext, options: ProofOptions) -> CommandResult
     if let Some(path) = options.out {
         fs::write(&path, format!("{text}\n"))
             .map_err(|error| CommandError::usage(format!("cannot write {}: {error}", path.display())))?;
-        let check = format!("bowline verify proof {} --event FILE", path.display());
+        let check =
+            format!("bowline verify proof {} --event FILE --root {}", path.display(), proof.merkle_root);
         output::print_message(&format!("wrote {}; check it with its event: `{check}`", path.display()));
         return Ok(CommandExitCode::Done);
     }

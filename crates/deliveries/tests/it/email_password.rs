@@ -78,9 +78,16 @@ asyncio.run(main())
     }
 
     #[tokio::test]
+    async fn a_relay_with_a_wrong_certificate_gets_no_password() {
+        let (sent, passwords) = send("0.0.0.0", "", true).await;
+        assert_eq!(passwords, [""; 0]);
+        assert!(sent.error.as_ref().unwrap().contains("certificate"), "{sent:?}");
+    }
+
+    #[tokio::test]
     async fn a_password_needs_tls_or_loopback_or_an_opt_in() {
         for (host, query, offers_starttls, expected) in [
-            ("0.0.0.0", "", true, "hunter2 encrypted"),
+            ("0.0.0.0", "?tls=unverified", true, "hunter2 encrypted"),
             ("0.0.0.0", "?tls=none", false, "hunter2 in clear"),
             ("127.0.0.1", "", false, "hunter2 in clear"),
             ("localhost", "", false, "hunter2 in clear"),

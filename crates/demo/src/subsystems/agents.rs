@@ -272,7 +272,8 @@ impl AgentsDemoResult {
             false => format!("{bowline} demo --agents --serve"),
         };
         output::print_message(&format!(
-            "\nNext:\n  {bowline} verify export {}\n  {more}",
+            "\nNext:\n  {bowline} --data {} verify export {}\n  {more}",
+            node.data().display(),
             self.evidence.export
         ));
     }

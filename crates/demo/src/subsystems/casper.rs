@@ -244,7 +244,10 @@ impl CasperDemoResult {
                 node.url()
             ),
             false => {
-                format!("  {bowline} verify export {}\n  {bowline} demo --casper --serve", evidence.export)
+                format!(
+                    "  {bowline} --data {data} verify export {}\n  {bowline} demo --casper --serve",
+                    evidence.export
+                )
             }
         };
         output::print_message(&format!("\nNext:\n{more}"));

@@ -42,7 +42,8 @@ pub(in crate::bench) fn run(workspace: &Workspace, options: &Options) -> Result<
         bench.load(&refund_request(&node, true), json!({ "count": added / 10 }))?;
         bench.load(&refund_request(&node, false), json!({ "count": added - added / 10 }))?;
         let writing = bench.measure_command(&node, "audit --out audit.ndjson")?;
-        let verifying = bench.measure_command(&node, "verify audit audit.ndjson --proven-calls --csv")?;
+        let verifying =
+            bench.measure_command(&node, "verify audit audit.ndjson --proven-calls --csv --unpinned")?;
         let rows = fs::read_to_string(bench.scratch.join("output"))?.lines().count();
         ensure!(rows == total as usize + 1, "the audit of {total} calls has {rows} rows");
         writeln!(

@@ -35,6 +35,20 @@ async fn exhausted_daily_budget_defers_payments_but_not_anchors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn payment_to_a_missing_account_is_not_sent() {
+    let fixture = BridgeFixture::start(100, 10_000).await;
+    let mut lost = pay(7);
+    if let BridgeOperation::SendTokens { to, .. } = &mut lost {
+        *to = address("bob.acme/missing");
+    }
+    fixture.blocks.add(&[&[lost], &[pay(5)]]);
+    let running = fixture.run_default().await;
+    assert_eq!((running.wait_until_idle(&fixture).await.failed, fixture.payments()), (1, vec![5]));
+    let letters = running.bridge.dead_letters(None, 10).await.unwrap();
+    assert!(letters[0].problem.contains("acc://bob.acme/missing does not exist"), "{letters:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn metadata_writes_cannot_spend_the_budget_reserved_for_payments() {
     let clock = Arc::new(ManualClock::at(Timestamp::from_micros(1 << 50)));
     let fixture = BridgeFixture { clock, ..BridgeFixture::start(100, 10_000).await };

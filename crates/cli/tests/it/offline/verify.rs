@@ -12,9 +12,10 @@ use super::evidence::{EVENTS, OfflineEvidenceFiles};
 #[test]
 fn intact_export_verifies_and_reports_trusted_keys() {
     let evidence = OfflineEvidenceFiles::create();
-    let ran = evidence.run(&["verify", "export", "export.ndjson"]);
+    assert_eq!(evidence.run(&["verify", "export", "export.ndjson"]).code, Some(1));
+    let ran = evidence.run(&["verify", "export", "export.ndjson", "--unpinned"]);
     assert_eq!(ran.code, Some(0), "{}", ran.stderr);
-    assert!(ran.stdout.contains("the export is valid"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("the export is consistent"), "{}", ran.stdout);
     assert!(ran.stdout.contains(&format!("0x{}", evidence.sequencer_key)), "{}", ran.stdout);
     assert!(ran.stdout.starts_with("NOT PINNED"), "{}", ran.stdout);
 
@@ -87,7 +88,7 @@ fn proof_verifies_only_for_its_event_and_root() {
     assert_eq!(evidence.run(&["verify", "proof", "proof.json", "--root", &other]).code, Some(1));
 
     evidence.tamper("proof.json", "shifted.json", "\"leaf_index\":2", "\"leaf_index\":6");
-    assert_eq!(evidence.run(&["verify", "proof", "shifted.json"]).code, Some(1));
+    assert_eq!(evidence.run(&["verify", "proof", "shifted.json", "--unpinned"]).code, Some(1));
 
     evidence.tamper("event.json", "other.json", "\"entity_id\":\"o-3\"", "\"entity_id\":\"o-4\"");
     let ran = evidence.run(&["verify", "proof", "proof.json", "--event", "other.json"]);
@@ -105,7 +106,9 @@ fn proof_metadata_is_validated_or_reported_as_unproven() {
         changed.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         evidence.write("changed.json", &changed.to_string());
         let arguments: &[&str] = if event { &["--event", "event.json"] } else { &[] };
-        evidence.run(&[&["verify", "proof", "changed.json", "--output", "json"], arguments].concat())
+        evidence.run(
+            &[&["verify", "proof", "changed.json", "--unpinned", "--output", "json"], arguments].concat(),
+        )
     };
     let number = proof["sequence_number"].as_u64().unwrap();
     for wrong in [

@@ -25,6 +25,13 @@ fn load(
 }
 
 #[test]
+fn shown_settings_mask_the_values_of_variables() {
+    let config =
+        load("yaml", "log: {otlp_endpoint: 'https://traces.example/${KEY}'}", &[("KEY", "hunter2")]).unwrap();
+    assert_eq!(config.masked_settings()["log"]["otlp_endpoint"], "https://traces.example/********");
+}
+
+#[test]
 fn every_variable_maps_to_an_existing_setting() {
     let defaults = serde_json::to_value(Config::default()).unwrap();
     for variable in ENVIRONMENT.iter().filter(|variable| unsupported_setting_error(variable.path).is_none()) {
