@@ -14,7 +14,8 @@ async def refund(client: Any, order: str) -> Any:
     while True:
         result = await client.call_tool("refund", {"order": order, "amount": 140, "idempotency_key": order})
         # A node that cannot accept the call in time responds without one, and asks for the same request again.
-        if result.structured_content and result.structured_content["state"] not in ("awaiting_approval", "waiting", "running"):
+        has_call = "bowline/call-id" in (result.meta or {})
+        if has_call and (result.structured_content or {}).get("state") not in ("awaiting_approval", "waiting", "running"):
             return result
         await asyncio.sleep(deadline.next_delay())
 
@@ -34,10 +35,10 @@ async def main() -> None:
         approved, rejected, _ = await asyncio.gather(
             refund(client, "approved"), refund(client, "rejected"), asyncio.to_thread(decide)
         )
-        assert not approved.is_error and approved.structured_content["result"] == "seen", approved
+        assert not approved.is_error and "seen" in str(approved.content), approved
         assert rejected.is_error and "no receipt" in str(rejected.content), rejected
         repeated = (await refund(client, "approved")).structured_content
-        assert repeated["replayed"] and repeated["id"] == approved.structured_content["id"], repeated
+        assert repeated["replayed"] and repeated["id"] == approved.meta["bowline/call-id"], repeated
 
 
 asyncio.run(main())

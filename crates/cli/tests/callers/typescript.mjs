@@ -61,7 +61,7 @@ await Promise.all([mcp.callTool(toolCall), requestFor("approved").then((request)
 // The same caller and key identify the same call at every entry point.
 const approved = await (await refund("approved", 140)).wait({ timeoutSecs });
 const polled = await mcp.callTool(toolCall);
-assert.ok(!polled.isError && JSON.stringify(polled.structuredContent).includes(approved.id));
+assert.ok(!polled.isError && JSON.stringify(polled._meta).includes(approved.id));
 await mcp.close();
 
 const author = Agent.create();

@@ -196,8 +196,9 @@ pub(crate) async fn a_lost_data_folder_gets_its_default_stream_back(site: Arc<Te
     stop(node).await;
     let defaults = format!("{}\n", json!(author.stream));
     site.write("data/cli.json", &defaults);
-    run_store_command(&site, "backup create --destination without").await.assert_exit_code(0);
     run_store_command(&site, "backup create --include-keys --destination with").await.assert_exit_code(0);
+    fs::remove_file(site.path("data/cli.json")).unwrap();
+    run_store_command(&site, "backup create --include-keys --destination without").await.assert_exit_code(0);
 
     let restored = run_store_command(&site, "backup restore --replace --destination with --data fresh").await;
     assert!(!restored.assert_exit_code(0).stderr.contains("cli.json"), "{restored:?}");

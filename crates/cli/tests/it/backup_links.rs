@@ -144,7 +144,10 @@ pub(crate) async fn transfers_survive_a_slow_and_unreliable_link(site: Arc<TestE
     assert!(setup.run("create --data data", 0, unreliable).await >= 3);
     assert!(setup.run("verify", 0, unreliable).await >= 3);
     // No connection carries the whole file, so only a download that resumes can finish.
-    assert!(setup.run("restore --data fresh", 0, |_| LinkAction::Cut).await >= STORE_BYTES / MIB);
+    assert!(
+        setup.run("restore --data fresh --identity data/recovery.key", 0, |_| LinkAction::Cut).await
+            >= STORE_BYTES / MIB
+    );
     assert!(setup.site.path("fresh/bowline.db").metadata().unwrap().len() > STORE_BYTES as u64);
     assert_eq!(setup.open_uploads().await, 0);
 }

@@ -53,7 +53,9 @@ impl BackupOperator {
     }
 
     async fn verify_backup(&self) -> FinishedCommand {
-        self.run(&["backup", "verify"], &[&self.destination]).await
+        let scratch =
+            Vec::from_iter(self.site.database_url().map(|url| format!("--scratch-database-url={url}")));
+        self.run(&["backup", "verify"], &[&self.destination, &scratch]).await
     }
 
     async fn verify_store(&self) -> FinishedCommand {
@@ -79,7 +81,7 @@ pub(crate) async fn backup_under_load_restores_and_accepts_appends(site: Arc<Tes
     let created = operator.create_backup().await;
     let head = created["events"].as_u64().unwrap();
     assert!(head >= 50 + 10 * 5, "{created}");
-    assert_eq!(created["has_keys"], false);
+    assert_eq!(created["has_keys"], true);
     assert_eq!(operator.verify_store().await.json(0)["clean"], true, "beside a running node");
     let in_use = operator.restore(&["--replace"]).await;
     assert!(in_use.assert_exit_code(2).stderr.contains("stop the node"), "{in_use:?}");
@@ -88,14 +90,15 @@ pub(crate) async fn backup_under_load_restores_and_accepts_appends(site: Arc<Tes
 
     // Restore into an empty data directory. The database is the same, and its old tables are moved aside.
     let fresh = BackupOperator { data: site.path("fresh").to_str().unwrap().to_owned(), ..operator };
-    let flags: &[&str] = if site.database_url().is_some() { &["--replace"] } else { &[] };
-    let restored = fresh.restore(flags).await.json(0);
+    let mut flags = vec!["--identity", "data/recovery.key"];
+    flags.extend(site.database_url().map(|_| "--replace"));
+    let restored = fresh.restore(&flags).await.json(0);
     assert_eq!(restored["restored"]["events"], head, "{restored}");
     assert_eq!(restored["old_store"].is_string(), site.database_url().is_some());
     assert_eq!(restored["revocations"]["carried_over"], site.database_url().is_some(), "{restored}");
     let verified = fresh.verify_store().await.json(0);
     assert_eq!((&verified["events"], &verified["findings"]), (&json!(head), &json!([])));
-    let node = site.node_spec("fresh").env("BOWLINE_ACCEPT_NEW_KEYS", "true").start().await;
+    let node = site.node_spec("fresh").start().await;
     let api = node.api();
     let stored = author.read(&api, 1_000).await;
     assert_gapless_and_unique(&stored);
@@ -251,14 +254,10 @@ pub(crate) async fn backup_includes_agent_state_and_mailboxes(site: Arc<TestEnvi
     stop(node).await;
 
     let fresh = BackupOperator { data: site.path("fresh").to_str().unwrap().to_owned(), ..operator };
-    let mut words = vec![created["id"].as_str().unwrap()];
+    let mut words = vec![created["id"].as_str().unwrap(), "--identity", "data/recovery.key"];
     words.extend(site.database_url().is_some().then_some("--replace"));
     let restored = fresh.restore(&words).await.json(0);
     assert_eq!(restored["parts"], json!([{ "part": "agents", "old_files": null }]), "{restored}");
-    // The backup has no key files, and the node does not start without them.
-    for name in ["secrets.key", "sequencer.key", "agents.key"] {
-        std::fs::copy(site.path("data").join(name), site.path("fresh").join(name)).unwrap();
-    }
     let node = site.node_spec("fresh").config(&config.to_string()).start().await;
     let team = team.reconnect(&node);
     team.post_change("agents/waiting/resume", json!({})).await;

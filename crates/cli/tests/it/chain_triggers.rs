@@ -35,7 +35,7 @@ pub(crate) async fn a_contracts_event_fires_a_trigger(site: Arc<TestEnvironment>
         compared("count", "gte", json!(2)),
     ]);
     make("/counted", Some("chain"), conditions).await;
-    let quiet = json!({ "condition_type": "not_followed_by", "config": { "time_window": "1s", "conditions": [changed] } });
+    let quiet = json!({ "condition_type": "not_followed_by", "config": { "time_window": "1s", "same": false, "conditions": [changed] } });
     make("/quiet", Some("chain"), json!([changed, quiet])).await;
     // A trigger without a registry applies to EVM chains.
     make("/evm", None, json!([])).await;

@@ -75,7 +75,7 @@ pub(crate) async fn backup_of_snapshot_bootstrapped_node_starts_without_peers(si
     run_store_command(&site, "backup create --destination stopped --data joined").await.assert_exit_code(0);
 
     for destination in ["backup", "stopped"] {
-        run_store_command(&site, &format!("backup verify --destination {destination}"))
+        run_store_command(&site, &format!("backup verify --destination {destination} --data joined"))
             .await
             .assert_exit_code(0);
         run_store_command(

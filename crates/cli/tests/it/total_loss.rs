@@ -88,7 +88,8 @@ async fn a_restore_replaces_the_keys_of_the_empty_installation(site: Arc<TestEnv
     let is_shared = site.database_url().is_some();
     let node = spec(&site, "data").start().await;
     let expected = identity(&site, &node).await;
-    let id = create_backup(&site, if is_shared { "" } else { "--include-keys" }).await;
+    let id = create_backup(&site, "").await;
+    fs::copy(site.path("data/recovery.key"), site.path("saved.key")).unwrap();
     destroy_node_and_database(&site, node).await;
 
     let names = if is_shared { vec!["other", "data"] } else { vec!["data"] };
@@ -100,9 +101,12 @@ async fn a_restore_replaces_the_keys_of_the_empty_installation(site: Arc<TestEnv
     create_backup(&site, "--include-keys").await;
     let unnamed = run_store_command(&site, "backup restore --replace --destination backups").await;
     assert!(unnamed.assert_exit_code(2).stderr.contains(&id), "{unnamed:?}");
-    run_store_command(&site, &format!("backup restore {id} --replace --destination backups"))
-        .await
-        .assert_exit_code(0);
+    run_store_command(
+        &site,
+        &format!("backup restore {id} --replace --destination backups --identity saved.key"),
+    )
+    .await
+    .assert_exit_code(0);
 
     // The second node starts only after the restore was accepted.
     for name in names {
@@ -120,7 +124,7 @@ async fn a_restore_replaces_the_keys_of_the_empty_installation(site: Arc<TestEnv
     }
 }
 
-/// A backup without key files lacks the saved organization ID, so list commands must ask for
+/// An earlier release's backup can lack the saved organization ID, so list commands must ask for
 /// `--organization`.
 async fn list_commands_require_organization_if_none_is_saved(site: Arc<TestEnvironment>) {
     let node = site.node_spec("data").start().await;
@@ -140,7 +144,12 @@ async fn a_restored_store_is_not_served_without_its_keys(site: Arc<TestEnvironme
     let node = spec.start().await;
     create_backup(&site, "").await;
     destroy_node_and_database(&site, node).await;
-    run_store_command(&site, "backup restore --destination backups").await.assert_exit_code(0);
+    let refused = run_store_command(&site, "backup restore --destination backups").await;
+    assert!(refused.assert_exit_code(2).stderr.contains("recovery.key"), "{refused:?}");
+    site.write("lost-keys.yaml", "backup: {accept_new_keys: true}");
+    run_store_command(&site, "backup restore --replace --destination backups --config lost-keys.yaml")
+        .await
+        .assert_exit_code(0);
 
     let rejected = spec.try_start().await.unwrap_err();
     assert!(rejected.assert_exit_code(2).stderr.contains("does not have: secrets.key"), "{rejected:?}");

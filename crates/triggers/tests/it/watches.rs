@@ -35,7 +35,7 @@ fn not_followed_by_trigger() -> TriggerInput {
     let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
     trigger_input(json!([
         {"condition_type": "score_threshold", "operator": "<", "value": 60},
-        {"condition_type": "not_followed_by", "config": {"time_window": "10m", "conditions": [high]}},
+        {"condition_type": "not_followed_by", "config": {"time_window": "10m", "same": "agent_id", "conditions": [high]}},
     ]))
 }
 
@@ -250,7 +250,7 @@ pub(crate) async fn more_streams_than_lanes_are_all_matched_and_watched(place: A
     let process = TestProcess::start_with_clock(place.open().await, config, Arc::clone(&clock) as _);
     let tenant = TenantId::random();
     let of_type = |name: &str| json!({"condition_type": "event_type_equals", "value": name});
-    let paid = json!({"time_window": "1h", "conditions": [of_type("order.paid")]});
+    let paid = json!({"time_window": "1h", "same": false, "conditions": [of_type("order.paid")]});
     let unpaid = json!([of_type("order.made"), {"condition_type": "not_followed_by", "config": paid}]);
     for conditions in [json!([of_type("order.sent")]), unpaid] {
         let trigger = TriggerInput { registry: Some("line".to_owned()), ..trigger_input(conditions) };
@@ -374,7 +374,7 @@ pub(crate) async fn follow_up_type_unknown_to_contract_is_rejected(place: Arc<Te
     let process = TestProcess::without_matching(&place).await;
     let of_type = |name: &str| json!({"condition_type": "event_type_equals", "value": name});
     let create = |answer: &str| {
-        let config = json!({"time_window": "1h", "conditions": [of_type(answer)]});
+        let config = json!({"time_window": "1h", "same": false, "conditions": [of_type(answer)]});
         let conditions = json!([of_type("Sold"), {"condition_type": "not_followed_by", "config": config}]);
         let trigger = TriggerInput { registry: Some("shop".to_owned()), ..trigger_input(conditions) };
         process.handle.create(TenantId::random(), trigger)
