@@ -1,4 +1,4 @@
-# The agent `support` can request a refund. Once an order's refunds exceed 100, a person with the role FINANCE must approve.
+# The agent `support` can request a refund. Once an order's refunds of 7 days exceed 100, a person with the role FINANCE must approve.
 actions:
   - name: refund
     description: Refunds an order. Above 100 in total for one order, it waits for a person's approval.
@@ -13,5 +13,5 @@ actions:
       additionalProperties: false
       properties: {order: {type: string, pattern: "^[a-z0-9-]+$"}, amount: {type: number, exclusiveMinimum: 0}}
     idempotent: true # The receiver deduplicates by Idempotency-Key.
-    approval: {role: FINANCE, when: {total: amount, per: [order], within: 365d, op: gt, value: 100}}
+    approval: {role: FINANCE, when: {total: amount, per: [order], within: 7d, op: gt, value: 100}}
     callers: ["client:support"]

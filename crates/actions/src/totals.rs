@@ -81,7 +81,7 @@ impl NamedActionService {
             let within = &condition.within;
             if self.engine.continuity().restored_at().is_some_and(|at| at >= since) {
                 return Ok(Some(format!(
-                    "The total cannot be checked: a restore may have lost calls of the last {within}."
+                    "The total cannot be checked: a restore may have lost calls of the last {within}. This ends {within} after the restore."
                 )));
             }
             if omissions.get(&self.series_id(action, &condition)?).is_some_and(|at| *at >= since) {

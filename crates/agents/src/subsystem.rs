@@ -292,7 +292,7 @@ impl BackupFiles for AgentSubsystem {
                 "they are not in this data folder; back up the data folder of the process that hosts them"
                     .to_owned(),
             ),
-            (false, false) => BackupCopyOutcome::Absent("agents are disabled and none exist".to_owned()),
+            (false, false) => BackupCopyOutcome::Absent("this node hosts no WASM agents".to_owned()),
         })
     }
 

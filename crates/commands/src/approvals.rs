@@ -226,6 +226,7 @@ fn with_advice(mut failure: CommandError) -> CommandError {
         Some("FORBIDDEN") if reason == Some(ErrorReasonCode::BoundToCall.code()) => {
             "the request belongs to a call: end that with `bowline calls cancel`, then call the action again with `bowline actions call` and a new --key"
         }
+        Some("ENDED_BEFORE_RESTORE") => "end it again with `bowline approvals reject ID`",
         Some("BUSY") => "try again",
         _ => return failure,
     };

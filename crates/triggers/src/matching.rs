@@ -354,7 +354,11 @@ async fn relevant_stream_heads(
     mut tenants: BTreeSet<TenantId>,
     grown: Option<BTreeMap<StreamId, u64>>,
 ) -> Result<Vec<(StreamId, u64)>, StoreError> {
-    tenants.extend(context.rules.read().index.tenants_with_line_triggers());
+    {
+        let rules = context.rules.read();
+        tenants.extend(rules.index.tenants_with_line_triggers());
+        tenants.extend(rules.disabled_line_triggers.values());
+    }
     if let Some(grown) = grown {
         tenants.insert(public_tenant());
         return Ok(grown.into_iter().filter(|(stream, _)| tenants.contains(&stream.tenant_id)).collect());

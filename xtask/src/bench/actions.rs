@@ -242,7 +242,7 @@ impl<'a> ActionsBenchmark<'a> {
             folder.join("bowline.yaml"),
             example
                 .replace("    callers:", "    open_calls_max: 1000000\n    callers:")
-                .replace("total: amount, per: [order], within: 365d", "field: amount")
+                .replace("total: amount, per: [order], within: 7d", "field: amount")
                 .replace(r#", pattern: "^[a-z0-9-]+$""#, "")
                 .replace("client:support", "client:*"),
         )?;

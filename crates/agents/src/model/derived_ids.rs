@@ -13,6 +13,7 @@ use super::{Message, MessageId};
 
 const RESERVED_MARKER: [u8; 4] = [0x8b, 0x0e, 0x91, 0x1e];
 const TIMER_MARKER: [u8; 4] = [0x8b, 0x0e, 0x91, 0x1f];
+const SINGLE_ATTEMPT_MARKER: [u8; 4] = [0x8b, 0x0e, 0x91, 0x20];
 
 impl MessageId {
     /// The ID of the message that the `send_to_agent` action sends for this idempotency key.
@@ -44,6 +45,15 @@ impl MessageId {
 
     pub(crate) fn is_caused_by_timer(self) -> bool {
         self.uuid().as_bytes()[6..10] == TIMER_MARKER
+    }
+
+    /// A random ID for a durable message that is not retried after a failure, because its sender waits to be told.
+    pub(crate) fn for_single_attempt() -> Self {
+        Self::with_marker(Self::random().uuid(), SINGLE_ATTEMPT_MARKER)
+    }
+
+    pub(crate) fn allows_retries(self) -> bool {
+        self.uuid().as_bytes()[6..10] != SINGLE_ATTEMPT_MARKER
     }
 
     fn with_marker(id: Uuid, mark: [u8; 4]) -> Self {

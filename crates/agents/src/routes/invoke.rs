@@ -74,7 +74,7 @@ pub(super) struct AgentInvocationRequest {
     /// How the reply is returned.
     #[serde(default)]
     mode: InvocationMode,
-    /// The delivery guarantee. The default is `exactly_once`.
+    /// The delivery guarantee. The default is `exactly_once`; without an id or key, a failure is then returned instead of retried.
     delivery: Option<DeliveryGuarantee>,
     /// The message's id. A repeat within `agents.remember_days` has no second effect and returns the first reply.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -187,6 +187,7 @@ pub(super) async fn invoke(
         permit: place,
     };
     let mode = invocation.mode;
+    let new_id = if invocation.delivery.is_none() { MessageId::for_single_attempt } else { MessageId::random };
     let mut draft = invocation.draft(agent.id(), &headers)?;
     let router = open.host.router();
     let origin = exchange.origin.clone();
@@ -197,7 +198,7 @@ pub(super) async fn invoke(
         return Ok(open.begin_job(agent.name().to_string(), exchange, reply));
     }
     let is_idempotent = draft.message_id.is_some();
-    let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
+    let message_id = *draft.message_id.get_or_insert_with(new_id);
     let pending = if is_idempotent {
         Box::pin(router.send_idempotent(origin, draft))
             .await

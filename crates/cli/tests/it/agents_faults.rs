@@ -221,7 +221,8 @@ pub(crate) async fn full_disk_rejects_durable_messages_but_agents_run(site: Arc<
     refused.assert_error(503, "SERVICE_UNAVAILABLE");
     assert_eq!(refused.body()["error"]["details"]["reason"], "unavailable");
     // In-memory messages are still handled, and operator commands still work.
-    assert_eq!(team.invoke_for_reply("echo", &json!(7)).await["content"], 7);
+    let in_memory = json!({ "content": 7, "delivery": "at_most_once" });
+    assert_eq!(team.invoke("echo", &in_memory).await.json()["content"], 7);
     let operator = CliUser::with_key(&site, &node, ADMIN_KEY);
     operator.run("agent emergency-stop --yes").await.assert_exit_code(0);
     let seen = agent_host_stats(&node).await;
@@ -458,7 +459,7 @@ pub(crate) async fn poison_messages_are_isolated_and_traced(site: Arc<TestEnviro
     }
     let found = team.api.get("/api/v1/agent-traces/analysis?pattern=timeout%7Cerror").await.json();
     assert_eq!(found["by_reason"], json!({ "handler_failed": 2, "resource_exhausted": 1 }));
-    team.invoke_for_reply("outer", &json!({ "how": "error" })).await;
+    team.invoke("outer", &json!({ "content": { "how": "error" }, "delivery": "at_most_once" })).await.json();
     let cascade = &team.api.get("/api/v1/agent-traces/cascades").await.json()["data"][0];
     assert_eq!((&cascade["agents"], &cascade["count"]), (&json!(["crasher", "inner", "outer"]), &json!(2)));
 

@@ -71,7 +71,7 @@ pub(crate) async fn dry_run_reports_changes_that_would_fail(site: Arc<TestEnviro
     assert_eq!(names_with_change(&apply(&file, "").await, "resources", "unchanged").len(), 9);
     apply("settings: {inline_contract_calls: true}", "--dry-run").await.assert_exit_code(2);
     let dangling = apply(&file.replace("name: pay", "name: buy"), "--prune").await;
-    assert!(dangling.assert_exit_code(2).stderr.contains("would delete"), "{dangling:?}");
+    assert!(dangling.assert_exit_code(2).stderr.contains("no longer names"), "{dangling:?}");
 
     let pruned = apply("triggers: []", "--prune").await;
     assert_eq!(
@@ -142,10 +142,9 @@ pub(crate) async fn prune_removes_only_resources_the_file_created(site: Arc<Test
         .assert_exit_code(0);
     create("replaced").await;
 
-    assert_eq!(
-        names_with_change(&apply("one", &["new"], "").await, "orphans", "kept"),
-        ["old", "moved", "replaced"]
-    );
+    let renamed = apply("one", &["new"], "").await;
+    assert_eq!(names_with_change(&renamed, "orphans", "kept"), ["moved", "replaced"]);
+    assert_eq!(names_with_change(&renamed, "orphans", "disabled"), ["old"]);
     for flags in ["--prune --dry-run", "--prune"] {
         assert_eq!(names_with_change(&apply("one", &["new"], flags).await, "orphans", "deleted"), ["old"]);
     }

@@ -243,9 +243,9 @@ pub(crate) async fn the_node_validates_definitions_and_permissions(site: Arc<Tes
             .assert_fails_before_writing(&with_field(allowed.clone(), section, content), &[], &["admin"])
             .await;
     }
-    target.assert_fails_before_writing(&allowed, &["--prune"], &["cannot delete", "admin"]).await;
+    target.assert_fails_before_writing(&allowed, &["--prune"], &["cannot remove", "admin"]).await;
     assert_eq!(api.get("/api/v1/endpoints").await.json()["data"], json!([]));
-    target.apply(&allowed, &[]).await.assert_exit_code(0);
+    target.apply(&with_field(allowed, "id", "another-file".into()), &[]).await.assert_exit_code(0);
 }
 
 pub(crate) async fn a_named_action_needs_a_usable_workflow(site: Arc<TestEnvironment>) {
@@ -261,11 +261,11 @@ pub(crate) async fn a_named_action_needs_a_usable_workflow(site: Arc<TestEnviron
         target
             .assert_rejected(json!({ "workflows": workflows, "actions": actions }), &["action pay", cause])
             .await;
-        target.apply(&json!({ "workflows": workflows }), &[]).await.assert_exit_code(0);
+        target.apply(&json!({ "id": "workflows", "workflows": workflows }), &[]).await.assert_exit_code(0);
         target.assert_rejected(json!({ "actions": actions }), &["action pay", cause]).await;
     }
     target
-        .apply(&json!({ "workflows": [workflow(["MACHINE", "FINANCE"])], "actions": actions }), &[])
+        .apply(&json!({ "id": "both", "workflows": [workflow(["MACHINE", "FINANCE"])], "actions": actions }), &[])
         .await
         .assert_exit_code(0);
     target

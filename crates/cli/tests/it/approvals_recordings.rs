@@ -146,6 +146,7 @@ async fn start(site: &TestEnvironment, port: u16, settings: &str) -> Node {
 async fn publish(org: &ApprovalsTestOrganization) -> Value {
     let mut template = purchase_workflow(1);
     template["onChain"] = json!(true);
+    template["distinctApprovers"] = json!(false);
     let states =
         [json!({"id": 5, "name": "Board"}), json!({"id": 6, "name": "Cancelled", "isTerminal": true})];
     template["states"].as_array_mut().unwrap().extend(states);

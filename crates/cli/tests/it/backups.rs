@@ -178,7 +178,7 @@ pub(crate) async fn an_administrator_makes_and_verifies_a_backup_over_the_api(si
     api.post("/api/v1/backups", r#"{"destination":"/etc"}"#).await.assert_error(400, "INVALID_REQUEST_BODY");
     let created = run_backup_job(&api, "/api/v1/backups").await;
     let backup = &created["data"][0];
-    assert_eq!((&backup["events"], &backup["has_keys"]), (&json!(3), &json!(false)), "{created}");
+    assert_eq!((&backup["events"], &backup["has_keys"]), (&json!(3), &json!(true)), "{created}");
     let id = backup["id"].as_str().unwrap();
     assert_eq!(
         (&created["work"]["state"], &created["work"]["backup_id"]),

@@ -83,7 +83,7 @@ async fn assert_proofs_verify_offline(site: &TestEnvironment, person: &CliUser) 
     padded["paid"] = json!(true);
     site.write("padded.json", padded.to_string());
     site.write("other.json", json!({"signedHeader": block["signedHeader"], "stateRoot": wrong}).to_string());
-    let named = verifies("padded.json --header other.json --output json").await.json(0);
+    let named = verifies("padded.json --header other.json --unpinned --output json").await.json(0);
     assert_eq!(named["state_root"], root);
     for member in ["block.stateRoot", "paid"] {
         assert!(named["unproven"].as_array().unwrap().contains(&json!(member)), "{named}");

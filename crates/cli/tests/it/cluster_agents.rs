@@ -91,7 +91,7 @@ pub(crate) async fn every_node_serves_every_agent(site: Arc<TestEnvironment>) {
     assert_eq!(field_values(&listed["data"], "messages_handled"), [3, 6, 6]);
     assert_eq!(get(one, "agents/crasher/profile").await["calls"], 3);
 
-    two.invoke_for_reply("outer", &json!({ "how": "error" })).await;
+    two.invoke("outer", &json!({ "content": { "how": "error" }, "delivery": "at_most_once" })).await.json();
     assert_eq!(
         get(one, "agent-traces/cascades").await["data"][0]["agents"],
         json!(["crasher", "inner", "outer"])

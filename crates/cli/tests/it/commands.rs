@@ -263,7 +263,7 @@ pub(crate) async fn the_demo_catches_a_tampered_copy(site: Arc<TestEnvironment>)
     let named = format!("event {} ", shown["tampered_event"]);
     assert!(shown["tampering_caught"].as_str().unwrap().starts_with(&named), "{shown}");
     let export = shown["export"].as_str().unwrap();
-    bowline(&folder, &["verify", "export", export]).await.assert_exit_code(0);
+    bowline(&folder, &["verify", "export", export, "--data", "data/demo"]).await.assert_exit_code(0);
     let tampered = export.replace(".ndjson", ".tampered.ndjson");
     assert!(
         bowline(&folder, &["verify", "export", &tampered]).await.assert_exit_code(1).stderr.contains(&named)

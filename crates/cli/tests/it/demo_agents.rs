@@ -26,7 +26,7 @@ pub(crate) async fn agents_demo_covers_bidding_crash_and_proof(site: Arc<TestEnv
         report["proven_messages"].as_u64().unwrap() > 12 && report["tampering_caught"].is_string(),
         "{report}"
     );
-    bowline(&site.path(""), &["verify", "export", report["export"].as_str().unwrap()])
+    bowline(&site.path(""), &["verify", "export", report["export"].as_str().unwrap(), "--unpinned"])
         .await
         .assert_exit_code(0);
 }

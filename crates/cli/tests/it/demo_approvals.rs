@@ -18,7 +18,7 @@ pub(crate) async fn approvals_demo_approves_and_proves_a_purchase(site: Arc<Test
     assert!(report["tampering_caught"].as_str().is_some_and(|caught| caught.contains("event 1")), "{report}");
 
     let proof = report["proof"].as_str().unwrap();
-    let words = ["verify", "approval", proof, "--html", "page.html"];
+    let words = ["verify", "approval", proof, "--html", "page.html", "--unpinned"];
     bowline(&site.path(""), &words).await.assert_exit_code(0);
     let page = std::fs::read_to_string(site.path("page.html")).unwrap();
     for part in ["<h1>A printer</h1>", "Eve for Bob", "offer.txt", "bowline verify approval"] {

@@ -24,7 +24,7 @@ pub(crate) async fn the_demo_proves_an_approved_order_and_stops_a_rejected_one(s
     assert_eq!((calls("approved"), calls("rejected")), (1, 0), "{report}");
     assert!(report["counter"] == 700 && report["webhooks"] == 1, "{report}");
     assert!(report["tampering_caught"].as_str().unwrap().contains("order.created"), "{report}");
-    bowline(&site.path(""), &["verify", "bundle", report["bundle"].as_str().unwrap()])
+    bowline(&site.path(""), &["verify", "bundle", report["bundle"].as_str().unwrap(), "--unpinned"])
         .await
         .assert_exit_code(0);
 }

@@ -325,7 +325,8 @@ pub(crate) async fn import_reports_damaged_rows_and_resumes_after_repair(site: A
     // Only on PostgreSQL can a node run during an import.
     let mut running = None;
     if site.database_url().is_some() {
-        running = Some(site.node_spec("data").start().await);
+        stop(site.node_spec("data").start().await).await;
+        running = Some(site.node_spec("running").start().await);
     }
     let report = source.import(&site, &[]).await.json(1);
     if let Some(node) = running {

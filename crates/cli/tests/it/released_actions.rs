@@ -125,6 +125,7 @@ async fn restored_release_backup_does_not_resend_calls(site: Arc<TestEnvironment
         let api = recording.api(&node);
         recording.assert_idempotency_keys_return_recorded_calls(&api).await;
         recording.approve_with_passkey(&api, "awaiting_approval").await;
+        recording.operator(&node).run_json("rewind accept --yes").await;
         for name in ["awaiting_approval", "running", "waiting"] {
             recording.until_state(&api, name, "unknown").await;
         }

@@ -36,7 +36,8 @@ pub(crate) async fn every_release_opens_with_its_recorded_contents(site: Arc<Tes
         for (name, verification) in members(&recording.context["verifications"]) {
             let command = verification["command"].as_str().unwrap();
             let command = command.replace("${EVM_PORT}", &recording.ports["EVM_PORT"].to_string());
-            let words: Vec<_> = command.split(' ').chain(["--output", "json"]).collect();
+            let unpinned = (!command.contains("--sequencer")).then_some("--unpinned");
+            let words: Vec<_> = command.split(' ').chain(unpinned).chain(["--output", "json"]).collect();
             let report = bowline(&recording.folder, &words).await.json(0);
             // Releases before 0.4.0 attributed a signature made by the node to the actor.
             let [released, current]: [Value; 2] = [&verification["report"], &report].map(|report| {

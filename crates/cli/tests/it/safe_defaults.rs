@@ -17,6 +17,7 @@ on_both! {
         webhooks_are_sent_for_exactly_the_right_events,
         cancellation_and_revocation_stop_waiting_webhooks,
         apply_replaces_secrets_and_disables_what_it_no_longer_names,
+        a_changed_trigger_does_not_fire_for_earlier_events,
     }
     ; Sqlite:
     safe_defaults {
@@ -128,9 +129,37 @@ pub(crate) async fn webhooks_are_sent_for_exactly_the_right_events(site: Arc<Tes
     assert_eq!(org.paths(), ["/order"; 2]);
 }
 
+pub(crate) async fn a_changed_trigger_does_not_fire_for_earlier_events(site: Arc<TestEnvironment>) {
+    let org = Organization::start(&site, json!({})).await;
+    let apply = async |member: &str, value: Value| {
+        let mut trigger = org.trigger("order", json!({ "body_template": { "while": "{{ while }}" } }));
+        trigger[member] = value;
+        site.write("file.json", json!({ "triggers": [trigger] }).to_string());
+        org.run("apply -f file.json", "").await.assert_exit_code(0);
+    };
+    apply("registry", Value::Null).await;
+    org.append("order", json!({ "while": "in another registry" })).await;
+    apply("enabled", true.into()).await;
+    org.append("order", json!({ "while": "enabled" })).await;
+    org.until_deliveries("succeeded", 1).await;
+
+    apply("enabled", false.into()).await;
+    let processed = async || {
+        let metrics = org.api().get("/metrics").await.text;
+        metrics.lines().filter(|line| line.starts_with("events_processed_total")).collect::<String>()
+    };
+    let before = processed().await;
+    org.append("order", json!({ "while": "disabled" })).await;
+    until(async || processed().await != before).await;
+    apply("enabled", true.into()).await;
+    org.append("order", json!({ "while": "enabled" })).await;
+    org.receiver.until_received(2).await;
+    assert!(org.receiver.received().iter().all(|request| request.json()["while"] == "enabled"));
+}
+
 pub(crate) async fn cancellation_and_revocation_stop_waiting_webhooks(site: Arc<TestEnvironment>) {
     let org = Organization::start(&site, json!({})).await;
-    let grant = json!({ "tenantId": org.author.stream.tenant_id, "permissions": ["read", "write"] });
+    let grant = json!({ "tenantId": org.author.stream.tenant_id });
     let key = org.post(&format!("/api/v1/agents/{}/api-keys", org.author.agent_id), grant).await;
     let writer = org.node.api().with_key(key["apiKey"].as_str().unwrap());
     let created = writer.post("/api/v1/triggers", org.trigger("order", json!({})).to_string()).await.body();
@@ -225,7 +254,9 @@ pub(crate) async fn unsafe_definitions_are_rejected_with_their_fix(site: Arc<Tes
         assert!(refused.assert_exit_code(2).stderr.contains(fix), "{refused:?}");
     }
 
-    let chain = json!({ "indexer": { "chains": [{ "chain_id": 987_654, "rpc_urls": closed_url()}] } });
+    let address = format!("0x{}", "1".repeat(40));
+    let registries = json!({ "identity": address, "reputation": address.replace('1', "2"), "validation": address.replace('1', "3") });
+    let chain = json!({ "indexer": { "chains": [{ "chain_id": 987_654, "rpc_urls": closed_url(), "registries": registries }] } });
     let refused = site.node_spec("other").config(&chain.to_string()).expect_startup_failure().await;
     assert!(refused.stderr.contains("set its `confirmations`"), "{refused:?}");
 }
@@ -253,7 +284,7 @@ pub(crate) async fn a_strangers_file_is_not_verified(site: Arc<TestEnvironment>)
             let foreign = verify(format!("verify {file} --data {data}")).await;
             assert!(foreign.assert_exit_code(1).stdout.starts_with("NOT PINNED"), "{foreign:?}");
             assert!(
-                !foreign.stdout.contains("is valid") && !foreign.stdout.contains("are valid"),
+                foreign.stdout.lines().last().unwrap().contains("consistent"),
                 "{foreign:?}"
             );
         }
@@ -274,7 +305,7 @@ pub(crate) async fn client_messages_survive_a_kill_and_are_handled_once(site: Ar
     let mut node = site.node_spec("data").config(&crate::agents_node::settings(&json!({}))).start().await;
     let team = AgentTestOrganization::create(&node);
     team.deploy("counter", "counter", json!({})).await;
-    team.post_change("/api/v1/agents/counter/suspend", json!({})).await;
+    team.post_change("agents/counter/suspend", json!({})).await;
     for _ in 0..20 {
         let message =
             json!({ "to": "counter", "performative": "inform", "message_id": uuid::Uuid::new_v4() });
@@ -285,7 +316,7 @@ pub(crate) async fn client_messages_survive_a_kill_and_are_handled_once(site: Ar
     node.kill();
     let node = node.restart().await;
     let team = team.reconnect(&node);
-    team.post_change("/api/v1/agents/counter/resume", json!({})).await;
+    team.post_change("agents/counter/resume", json!({})).await;
     team.until_idle("counter").await;
     assert_eq!(team.counter_values("counter").await[1], 20);
 }

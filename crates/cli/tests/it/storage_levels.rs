@@ -85,6 +85,9 @@ async fn previous_release_opens(site: &TestEnvironment, data: &str) -> bool {
 async fn lower_level(site: &TestEnvironment, data: &str) {
     site.execute_on_store(data, &format!("DELETE FROM schema_migrations WHERE version > {PREVIOUS_SCHEMA}"))
         .await;
+    for column in ["author_key", "authored_at", "is_author_revoked"] {
+        site.execute_on_store(data, &format!("ALTER TABLE triggers DROP COLUMN {column}")).await;
+    }
 }
 
 async fn assert_nothing_changed(site: &TestEnvironment, data: &str) {

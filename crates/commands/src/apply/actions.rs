@@ -160,7 +160,8 @@ fn resolve_client_callers(
             (Err(_), Some(id)) => id.as_str().into(),
             (Err(failure), None) => {
                 return Err(failure.with_hint(format!(
-                    "create it with `bowline keys generate --name {name}`, or add `clients: {{{name}: AGENT_ID}}`"
+                    "if it exists already, add `clients: {{{name}: AGENT_ID}}` with its ID from `bowline api-keys list --output wide`; \
+                     otherwise create it with `bowline keys generate --name {name}`"
                 )));
             }
         };

@@ -41,7 +41,7 @@ async fn empty_template_value_in_url_path_segment_fails_the_delivery() {
         assert_eq!(send(&deliveries, delete(path), "").await.code, Some("TEMPLATE_FAILED"), "{path}");
     }
     assert_eq!(receiver.count(), 0);
-    send(&deliveries, delete("7{{ '.json' if v else '' }}?expand={{ gone }}"), "").await;
+    send(&deliveries, delete("7{{ '.json' if v else '' }}?expand={{ gone | default('') }}"), "").await;
     assert_eq!(receiver.received()[0].path, "/items/7?expand=");
 }
 

@@ -245,6 +245,8 @@ pub(crate) async fn audit_detects_corrupt_triggers_and_jobs(engine: TestEngine) 
             .findings
             .kept()
             .iter()
+            // A value that cannot be decoded is also reported by the audit of all encoded columns.
+            .filter(|found| found.kind != AuditFindingKind::Part("record"))
             .map(|found| (found.kind, found.stream, found.sequence_number))
             .collect();
         let stream = number.map(|_| filled.small);

@@ -143,7 +143,12 @@ pub(super) fn updated_record(
         breaker: input.breaker.unwrap_or_default().apply_to(before.breaker),
         conditions,
         actions,
-        created_at: before.created_at,
+        // In another registry it counts as new, or it would fire for that registry's unmatched events. It must still look
+        // changed, so that a restore carries the change over.
+        created_at: match same_registry {
+            true => before.created_at,
+            false => before.created_at.max(Timestamp::from_micros(now.micros() - 1)),
+        },
         updated_at: now,
         revision: before.revision,
         author: before.author,

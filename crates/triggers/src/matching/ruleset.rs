@@ -11,6 +11,7 @@ use bowline_runtime::compute;
 use bowline_store::StoreError;
 use metrics::gauge;
 use tokio::sync::Mutex;
+use bowline_types::TenantId;
 use uuid::Uuid;
 
 use super::ordering::{OrderedActions, ordered_actions};
@@ -48,6 +49,9 @@ pub(crate) struct CompiledTriggers {
     pub(super) ordered_actions: HashMap<Uuid, OrderedActions>,
     /// The triggers and endpoints whose new jobs are parked: disabled ones, and those that wait for adoption.
     pub(super) paused_owners: HashSet<Uuid>,
+    /// The organizations of the disabled event log triggers. Their streams are matched all the same, or a trigger that is
+    /// enabled again would fire for every event that it has missed.
+    pub(super) disabled_line_triggers: HashMap<Uuid, TenantId>,
     /// The `not_followed_by` conditions of enabled triggers, by trigger ID.
     follow_ups_by_trigger: HashMap<Uuid, Arc<NotFollowedByCondition>>,
     /// The same conditions by the ID of their follow-up rule. Includes disabled triggers, so that one that is
@@ -85,6 +89,8 @@ struct CompiledTriggerChange {
     following: Option<(NotFollowedByCondition, TriggerRule)>,
     ordered: OrderedActions,
     is_paused: bool,
+    /// The organization, if it is a disabled event log trigger.
+    disabled_in: Option<TenantId>,
 }
 
 impl Ruleset {
@@ -150,7 +156,11 @@ impl CompiledTriggers {
     }
 
     fn apply_change(&mut self, change: CompiledTriggerChange) {
-        let CompiledTriggerChange { trigger_id, rule, following, ordered, is_paused } = change;
+        let CompiledTriggerChange { trigger_id, rule, following, ordered, is_paused, disabled_in } = change;
+        match disabled_in {
+            Some(tenant_id) => self.disabled_line_triggers.insert(trigger_id, tenant_id),
+            None => self.disabled_line_triggers.remove(&trigger_id),
+        };
         if is_paused {
             self.paused_owners.insert(trigger_id);
         } else {
@@ -190,6 +200,7 @@ fn compile(change: &TriggerChange) -> CompiledTriggerChange {
                 following: None,
                 ordered: OrderedActions::new(),
                 is_paused: false,
+                disabled_in: None,
             };
         }
         TriggerChange::Put(record) => record,
@@ -198,7 +209,9 @@ fn compile(change: &TriggerChange) -> CompiledTriggerChange {
     let compiled = compile_rules(record).map_err(|problems| report_damage(record, &problems));
     let (rule, following) = compiled.unwrap_or((None, None));
     let is_paused = !record.delivers();
-    CompiledTriggerChange { trigger_id, rule, following, ordered: ordered_actions(record), is_paused }
+    let is_disabled_on_line = rule.is_none() && record.registry.as_deref() == Some(crate::rules::LINE);
+    let disabled_in = is_disabled_on_line.then_some(record.tenant_id);
+    CompiledTriggerChange { trigger_id, rule, following, ordered: ordered_actions(record), is_paused, disabled_in }
 }
 
 /// Logs and counts a stored trigger that does not compile. The other triggers are still matched.
@@ -221,7 +234,7 @@ fn compile_rules(record: &TriggerRecord) -> Result<CompiledTriggerRules, Vec<Fie
 #[cfg(test)]
 mod tests {
     use bowline_deliveries::tables::BreakerSettings;
-    use bowline_types::{TenantId, Timestamp};
+    use bowline_types::Timestamp;
     use serde_json::json;
 
     use super::*;

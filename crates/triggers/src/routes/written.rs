@@ -13,7 +13,8 @@ use crate::FieldProblem;
 
 /// Response-only fields. A client may send them back and they are ignored, because the path identifies the
 /// trigger.
-const RESPONSE_ONLY_FIELDS: [&str; 11] = [
+const RESPONSE_ONLY_FIELDS: [&str; 12] = [
+    "needs_adoption",
     "id",
     "is_stateful",
     "created_at",

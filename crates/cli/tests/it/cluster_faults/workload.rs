@@ -231,7 +231,7 @@ impl FaultTestWorkload {
     }
 
     async fn total(&self, node: usize, agent: &str) -> Option<u64> {
-        self.invoke(node, agent, json!({ "performative": "query-ref" })).await
+        self.invoke(node, agent, json!({ "performative": "query-ref", "delivery": "at_most_once" })).await
     }
 
     async fn invoke(&self, node: usize, agent: &str, request: Value) -> Option<u64> {

@@ -215,7 +215,7 @@ def episode_edits_that_would_mislead_are_reported(org):
 
 def episode_an_approved_payment_cannot_be_bypassed(org):
     org.deploy_contract()
-    pay = {**org.payment("{{ amount }}"), "callers": ["trigger:order"], "approval": REVIEW}
+    pay = {**org.payment("{{ amount }}"), "secrets": {}, "callers": ["trigger:order"], "approval": REVIEW}
     check(org.request("PUT", "actions/pay", pay)[0] == 400, "inline calls could bypass the approval")
     org.api("PUT", "action-settings", {"inline_contract_calls": False})
     org.api("PUT", "actions/pay", pay)

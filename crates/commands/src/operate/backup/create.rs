@@ -113,7 +113,7 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     Ok(CommandExitCode::Done)
 }
 
-/// Describes the immutable files to which a backup only refers.
+/// Describes the files that a recovery needs and a backup omits.
 fn files_stored_elsewhere(config: &Config) -> Vec<String> {
     let places = [
         ("archived events", &config.archive.destination),
@@ -122,7 +122,12 @@ fn files_stored_elsewhere(config: &Config) -> Vec<String> {
     ];
     let describe =
         |(what, place): (&str, &Option<String>)| Some(format!("the {what} in {}", place.as_ref()?));
-    places.into_iter().filter_map(describe).collect()
+    let client_keys = config.data.join("agents");
+    let has_client_keys = std::fs::read_dir(&client_keys).is_ok_and(|entries| {
+        entries.flatten().any(|entry| entry.path().extension().is_some_and(|ending| ending == "json"))
+    });
+    let client_keys = has_client_keys.then(|| format!("the clients' signing keys {}/*.json", client_keys.display()));
+    places.into_iter().filter_map(describe).chain(client_keys).collect()
 }
 
 /// Resolves on SIGINT or SIGTERM, so that an unfinished upload is aborted before the process exits.
