@@ -139,7 +139,9 @@ pub(crate) fn report(
     let store = stream.store_id;
     let bowline = invoked_command();
     let against = match anchor.and_then(|anchor| anchor.verify_arguments) {
-        Some(arguments) => format!("  {bowline} --data {data} verify anchor {} {arguments}\n", evidence.export),
+        Some(arguments) => {
+            format!("  {bowline} --data {data} verify anchor {} {arguments}\n", evidence.export)
+        }
         None => String::new(),
     };
     output::print_message(&format!(

@@ -43,7 +43,10 @@ pub(super) fn outcome(message: &Message, attempts: u32, failure: &CallFailure) -
 
 /// Whether a failed message is retried. An invalid message is not, because it would be invalid on the next attempt too.
 fn should_retry(message: &Message, attempts: u32, reason: FailureReason) -> bool {
-    message.delivery.is_durable() && message.id.allows_retries() && attempts < ATTEMPTS_MAX && reason != FailureReason::InvalidMessage
+    message.delivery.is_durable()
+        && message.id.allows_retries()
+        && attempts < ATTEMPTS_MAX
+        && reason != FailureReason::InvalidMessage
 }
 
 impl ExecutionState {

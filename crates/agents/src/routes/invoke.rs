@@ -187,7 +187,8 @@ pub(super) async fn invoke(
         permit: place,
     };
     let mode = invocation.mode;
-    let new_id = if invocation.delivery.is_none() { MessageId::for_single_attempt } else { MessageId::random };
+    let new_id =
+        if invocation.delivery.is_none() { MessageId::for_single_attempt } else { MessageId::random };
     let mut draft = invocation.draft(agent.id(), &headers)?;
     let router = open.host.router();
     let origin = exchange.origin.clone();

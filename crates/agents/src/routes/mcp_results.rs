@@ -27,7 +27,8 @@ fn receiver_result(call: &NamedActionCall) -> Option<CallToolResult> {
     let value = call.result.as_ref().filter(|value| is_plain && *value != "")?;
     if call.action_type == "mcp" {
         // The server's `_meta` and result type describe its session with the node, so they are not passed on.
-        let received = CallToolResult::deserialize(value).ok().filter(|received| !received.content.is_empty())?;
+        let received =
+            CallToolResult::deserialize(value).ok().filter(|received| !received.content.is_empty())?;
         let mut result = CallToolResult::success(received.content);
         result.structured_content = received.structured_content;
         return Some(result);

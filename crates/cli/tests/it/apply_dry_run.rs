@@ -265,7 +265,10 @@ pub(crate) async fn a_named_action_needs_a_usable_workflow(site: Arc<TestEnviron
         target.assert_rejected(json!({ "actions": actions }), &["action pay", cause]).await;
     }
     target
-        .apply(&json!({ "id": "both", "workflows": [workflow(["MACHINE", "FINANCE"])], "actions": actions }), &[])
+        .apply(
+            &json!({ "id": "both", "workflows": [workflow(["MACHINE", "FINANCE"])], "actions": actions }),
+            &[],
+        )
         .await
         .assert_exit_code(0);
     target

@@ -215,7 +215,10 @@ pub(crate) async fn a_backup_restores_to_a_cluster_of_another_size(site: Arc<Tes
             .stderr
             .contains("no line of")
     );
-    cluster.caxton(4, &format!("{restore} --node node-2 --identity node-1/recovery.key")).await.assert_exit_code(0);
+    cluster
+        .caxton(4, &format!("{restore} --node node-2 --identity node-1/recovery.key"))
+        .await
+        .assert_exit_code(0);
     // The backup has node-1's keys, and node-2's store.
     let founder = cluster.spec(4, "--bootstrap").env("BOWLINE_ACCEPT_NEW_KEYS", "true");
     cluster.nodes.insert(4, founder.start().await);

@@ -283,10 +283,7 @@ pub(crate) async fn a_strangers_file_is_not_verified(site: Arc<TestEnvironment>)
         for data in ["stranger", "nowhere"] {
             let foreign = verify(format!("verify {file} --data {data}")).await;
             assert!(foreign.assert_exit_code(1).stdout.starts_with("NOT PINNED"), "{foreign:?}");
-            assert!(
-                foreign.stdout.lines().last().unwrap().contains("consistent"),
-                "{foreign:?}"
-            );
+            assert!(foreign.stdout.lines().last().unwrap().contains("consistent"), "{foreign:?}");
         }
         assert_eq!(
             verify(format!("verify {file} --data stranger --unpinned --output json")).await.json(0)["verdict"],

@@ -9,9 +9,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bowline_runtime::compute;
 use bowline_store::StoreError;
+use bowline_types::TenantId;
 use metrics::gauge;
 use tokio::sync::Mutex;
-use bowline_types::TenantId;
 use uuid::Uuid;
 
 use super::ordering::{OrderedActions, ordered_actions};
@@ -211,7 +211,14 @@ fn compile(change: &TriggerChange) -> CompiledTriggerChange {
     let is_paused = !record.delivers();
     let is_disabled_on_line = rule.is_none() && record.registry.as_deref() == Some(crate::rules::LINE);
     let disabled_in = is_disabled_on_line.then_some(record.tenant_id);
-    CompiledTriggerChange { trigger_id, rule, following, ordered: ordered_actions(record), is_paused, disabled_in }
+    CompiledTriggerChange {
+        trigger_id,
+        rule,
+        following,
+        ordered: ordered_actions(record),
+        is_paused,
+        disabled_in,
+    }
 }
 
 /// Logs and counts a stored trigger that does not compile. The other triggers are still matched.

@@ -390,7 +390,7 @@ pub(crate) async fn not_followed_by_config_is_validated(place: Arc<TestStore>) {
     let process = TestProcess::without_matching(&place).await;
     let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
     let following = |config: Value| json!({"condition_type": "not_followed_by", "config": config});
-    let whole = following(json!({"time_window": "10m", "conditions": [high]}));
+    let whole = following(json!({"time_window": "10m", "same": "agent_id", "conditions": [high]}));
     let rate = json!({"condition_type": "rate_limit", "operator": ">=", "value": 2, "config": {"time_window": "1h"}});
     for (conditions, expected) in [
         (json!([following(json!({}))]), vec!["config.conditions", "config.time_window"]),

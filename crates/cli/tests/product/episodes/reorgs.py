@@ -76,7 +76,7 @@ def indexed_chain(org):
         anvil.call("anvil_mine", "0x2")
         anvil.snapshot = anvil.call("evm_snapshot")
         contracts = [{"name": "till", "address": CONTRACT, "abi": ABI}]
-        chain = {"chain_id": anvil.chain_id, "rpc_urls": anvil.url, "poll_ms": 100, "contracts": contracts}
+        chain = {"chain_id": anvil.chain_id, "rpc_urls": anvil.url, "poll_ms": 100, "confirmations": 0, "contracts": contracts}
         with configured(org.site, "indexer", {"chains": [chain], "lease_secs": 5}):
             yield anvil
     finally:

@@ -126,7 +126,8 @@ fn files_stored_elsewhere(config: &Config) -> Vec<String> {
     let has_client_keys = std::fs::read_dir(&client_keys).is_ok_and(|entries| {
         entries.flatten().any(|entry| entry.path().extension().is_some_and(|ending| ending == "json"))
     });
-    let client_keys = has_client_keys.then(|| format!("the clients' signing keys {}/*.json", client_keys.display()));
+    let client_keys =
+        has_client_keys.then(|| format!("the clients' signing keys {}/*.json", client_keys.display()));
     places.into_iter().filter_map(describe).chain(client_keys).collect()
 }
 

@@ -253,7 +253,9 @@ fn revocations_text(revocations: &RevocationCarryOver) -> String {
                 agent_keys(agent_keys_shortened)
             )
         }
-        RevocationCarryOver::NoStore => "none carried over: there was no store of this installation".to_owned(),
+        RevocationCarryOver::NoStore => {
+            "none carried over: there was no store of this installation".to_owned()
+        }
         RevocationCarryOver::Unreadable(problem) => {
             format!("not carried over, the old store can't be read: {problem}")
         }
