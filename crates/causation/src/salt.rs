@@ -21,7 +21,8 @@ mod tests {
 
     #[test]
     fn salt_depends_on_exactly_the_key_and_the_event() {
-        let (key, event_id) = (SecretKey::from_seed([1; 32]), EventId::random());
+        let key = SecretKey::from_seed([1; 32]);
+        let event_id = EventId::random();
         let salt = payload_salt(&key, event_id);
         assert_eq!(salt, payload_salt(&key, event_id));
         assert_ne!(salt, payload_salt(&key, EventId::random()));

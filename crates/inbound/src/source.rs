@@ -56,7 +56,8 @@ impl InboundSourceRecord {
     pub(crate) fn draft(
         &self,
         message: InboundMessage,
-        (key, agent_key_id): (&SecretKey, u32),
+        key: &SecretKey,
+        agent_key_id: u32,
         now: Timestamp,
     ) -> Draft {
         let event_id = self.event_id(&message);

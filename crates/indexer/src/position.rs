@@ -1,4 +1,6 @@
 //! Tracks a chain's last indexed block and the key that signs its next events.
+//!
+//! It also records where a new chain's history ends. The triggers decide what that means for them.
 
 use std::sync::Arc;
 

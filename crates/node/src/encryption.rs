@@ -87,7 +87,8 @@ impl AgeIdentities {
     /// Reads a file in the format of `age-keygen`, with at least one key.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let read = || -> io::Result<Self> {
-            let text = bowline_files::read_text(path)?;
+            // A key that was pasted from a password manager often has spaces around it.
+            let text = bowline_files::read_text(path)?.lines().map(str::trim).collect::<Vec<_>>().join("\n");
             let keys =
                 IdentityFile::from_buffer(text.as_bytes())?.into_identities().map_err(decryption_error)?;
             if keys.is_empty() {

@@ -1567,12 +1567,19 @@ export interface components {
       newPassword: string;
     };
     PeopleImport: {
+      addedRoles: {
+        [key: string]: string[];
+      };
       created: string[];
       deactivated: string[];
       ignoredColumns: string[];
       invited: string[];
       promoted: string[];
+      reactivated: string[];
       remaining: number;
+      removedRoles: {
+        [key: string]: string[];
+      };
       unchanged: number;
       updated: string[];
     };
@@ -1880,7 +1887,7 @@ export interface components {
     };
     WorkflowDefinition: {
       description?: string;
-      distinctApprovers?: boolean;
+      distinctApprovers?: boolean | null;
       documentRoles?: string[];
       escalationDays?: number;
       explicitOutcomes?: boolean;
@@ -1933,6 +1940,7 @@ export interface components {
       warnings: components["schemas"]["FieldProblem"][];
     };
     WriteCheck: {
+      changes_settings: boolean;
       quotas: components["schemas"]["QuotaDemand"][];
     };
   };

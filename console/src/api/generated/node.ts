@@ -2559,6 +2559,7 @@ export interface components {
     };
     ActionCall: {
       action: string;
+      action_type: string;
       approval_id?: string | null;
       arguments?: Record<string, unknown> | null;
       attempts: number;
@@ -2779,6 +2780,7 @@ export interface components {
       version: number;
     };
     AgentDeploymentCheck: {
+      changes_tools: boolean;
       quotas: components["schemas"]["QuotaDemand"][];
       started: boolean;
     };
@@ -2953,6 +2955,7 @@ export interface components {
       by_reason: {
         [key: string]: number;
       };
+      covered_since?: string | null;
       total: number;
     };
     AgentMessageDelivery: "at_most_once" | "at_least_once" | "exactly_once";
@@ -3323,6 +3326,7 @@ export interface components {
       resources: components["schemas"]["AppliedResource"][];
     };
     AppliedResource: {
+      disabled?: boolean;
       id?: string | null;
       kind: string;
       name: string;
@@ -3737,6 +3741,7 @@ export interface components {
       eta_secs?: number | null;
       generation: number;
       head?: number | null;
+      lacks_confirmations?: boolean;
       lag_blocks?: number | null;
       last_error?: string | null;
       logs_per_sec: number;
@@ -4473,6 +4478,7 @@ export interface components {
       health: components["schemas"]["EndpointHealth"];
       id: string;
       name: string;
+      needs_adoption: boolean;
       outage?: components["schemas"]["EndpointOutage"] | null;
       revision: number;
       signed_by?: components["schemas"]["SignedBy"] | null;
@@ -4528,6 +4534,7 @@ export interface components {
       problem?: string | null;
       reason: string;
       rejected_events: number;
+      remaining_copies: string[];
       requested_at: string;
       requested_by: string;
       stage: string;
@@ -4767,6 +4774,7 @@ export interface components {
       accepted_by?: string | null;
       at: string;
       cause: string;
+      holds_effects?: boolean;
       id: string;
       is_count_complete?: boolean;
       is_recorded: boolean;
@@ -5719,6 +5727,7 @@ export interface components {
       id: string;
       is_stateful: boolean;
       name: string;
+      needs_adoption: boolean;
       registry?: string | null;
       revision: number;
       updated_at: string;
@@ -5802,6 +5811,7 @@ export interface components {
       size?: number | null;
     };
     WriteCheck: {
+      changes_settings: boolean;
       quotas: components["schemas"]["QuotaDemand"][];
     };
   };

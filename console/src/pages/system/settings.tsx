@@ -159,7 +159,10 @@ export const audit = page({
         }}
       />
       <Pages to="audit" parameters={{ tenant_id: query.tenant_id, cursor: query.cursor }} next={list.next} />
-      <CommandLine command={query.tenant_id ? shell`bowline audit-log --tenant ${query.tenant_id}` : shell`bowline audit-log`} url={address("audit-log", query)} />
+      <CommandLine
+        command={query.tenant_id ? shell`bowline audit-log --tenant ${query.tenant_id}` : shell`bowline audit-log`}
+        url={address("audit-log", query)}
+      />
     </>
   ),
 });

@@ -295,7 +295,7 @@ impl NewAgentVersion {
 
 /// Names a deployment in the audit log by how far it has come.
 fn audit_action(response: &SerializedResponse) -> &'static str {
-    let response: serde_json::Value = serde_json::from_str(response.get()).unwrap_or_default();
+    let response = bowline_types::json_value(response.get()).unwrap_or_default();
     let deployment = response.get("data").unwrap_or(&response);
     match DeploymentState::deserialize(&deployment["state"]) {
         Ok(DeploymentState::Completed) => "agent.deployed",

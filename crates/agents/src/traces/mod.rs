@@ -176,7 +176,7 @@ impl MessageTraceBuffer {
         let counts =
             MessageMatchCounts::count_matches(hops.into_iter().filter_map(StoredHopRef::decode), pattern)?;
         let has_older_hops = pages.hops(None).count() > pages.hops(Instant::now().checked_sub(last)).count();
-        let covered_since = pages.hops(None).map(|hop| hop.at).min().filter(|_| !has_older_hops);
+        let covered_since = if has_older_hops { None } else { pages.hops(None).map(|hop| hop.at).min() };
         Ok(MessageMatchCounts { covered_since, ..counts })
     }
 

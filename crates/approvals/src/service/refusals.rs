@@ -37,9 +37,10 @@ impl ApprovalService {
         tenant_id: TenantId,
         instance: &Instance,
     ) -> Result<Option<String>, StoreError> {
-        let Some(restored_at) = self.restored_at().filter(|_| instance.outcome().is_none()) else {
+        let Some(restored_at) = self.restored_at() else { return Ok(None) };
+        if instance.outcome().is_some() {
             return Ok(None);
-        };
+        }
         let change =
             LastingChange::latest(&self.0.engine, REFUSALS, tenant_id, instance.id.to_string()).await?;
         let Some(change) = change.filter(|change| change.version < restored_at.micros()) else {

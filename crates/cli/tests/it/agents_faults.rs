@@ -176,7 +176,7 @@ pub(crate) async fn emergency_stop_works_under_load_and_survives_restart(site: A
     let patient = json!({ "resources": { "gas": 100_000_000_000_u64, "call_ms": 30_000 } });
     for name in ["slow-1", "slow-2"] {
         team.deploy("slow", name, json!({ "manifest": patient })).await;
-        let long = json!({ "to": name, "performative": "inform", "content": { "ms": 300_000 } });
+        let long = json!({ "to": name, "performative": "inform", "delivery": "at_most_once", "content": { "ms": 300_000 } });
         assert_eq!(team.send(&long).await.status, 202);
         until(async || team.agent(name).await["state"] == "running").await;
     }

@@ -101,12 +101,12 @@ async fn assert_proofs_verify_offline(site: &TestEnvironment, person: &CliUser) 
     let changed = proof.replace(&format!("\"{}\"", hex::encode("5")), &format!("\"{}\"", hex::encode("6")));
     assert_ne!(changed, proof);
     site.write("changed.json", changed);
-    verifies("changed.json").await.assert_exit_code(1);
+    verifies("changed.json --unpinned").await.assert_exit_code(1);
 
     let absent =
         person.run("chain proof acc://counter.acme nothing").await.assert_exit_code(0).stdout.clone();
     site.write("absent.json", absent);
-    assert_eq!(verifies("absent.json --output json").await.json(0)["exists"], false);
+    assert_eq!(verifies("absent.json --unpinned --output json").await.json(0)["exists"], false);
 }
 
 async fn transaction_appears_in_every_lookup_command(person: &CliUser, called: &Value) {

@@ -153,7 +153,7 @@ pub(crate) async fn encrypted_backup_requires_its_age_identity(site: Arc<TestEnv
     TestEventAuthor::registered(&node.api()).await.append_events(&node.api(), 3).await;
     assert_eq!(run_backup_job(&node.api(), "/api/v1/backups").await["work"]["state"], "done");
     stop(node).await;
-    site.write("right", IDENTITY);
+    site.write("right", format!(" \n{IDENTITY} \n"));
     site.write("wrong", OTHER_IDENTITY);
     let backup = async |line: &str| {
         cli(&site, None, &format!("backup {line} --destination backups --output json")).await

@@ -1,4 +1,6 @@
 //! Effects, files and proofs under default settings: each case gave a wrong result unless an option prevented it.
+//!
+//! Backups, restores and erasures are in `restore_defaults`.
 
 use std::sync::Arc;
 
@@ -132,7 +134,8 @@ pub(crate) async fn webhooks_are_sent_for_exactly_the_right_events(site: Arc<Tes
 pub(crate) async fn a_changed_trigger_does_not_fire_for_earlier_events(site: Arc<TestEnvironment>) {
     let org = Organization::start(&site, json!({})).await;
     let apply = async |member: &str, value: Value| {
-        let mut trigger = org.trigger("order", json!({ "body_template": { "while": "{{ while }}" } }));
+        let mut trigger =
+            org.trigger("order", json!({ "body_template": { "while": "{{ while | default('') }}" } }));
         trigger[member] = value;
         site.write("file.json", json!({ "triggers": [trigger] }).to_string());
         org.run("apply -f file.json", "").await.assert_exit_code(0);
@@ -182,7 +185,7 @@ pub(crate) async fn cancellation_and_revocation_stop_waiting_webhooks(site: Arc<
     org.append("order", json!({})).await;
     org.until_deliveries("parked", 1).await;
     assert!(org.receiver.received().iter().all(|request| request.response_status == 503));
-    org.run(&format!("triggers adopt {} --yes", created["data"]["id"].as_str().unwrap()), "")
+    org.run(&format!("triggers adopt {}", created["data"]["id"].as_str().unwrap()), "")
         .await
         .assert_exit_code(0);
     org.until_deliveries("succeeded", 1).await;

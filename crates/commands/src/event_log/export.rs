@@ -118,7 +118,7 @@ async fn restore_records(client: &bowline_client::Client, stream: bowline_types:
         output::print_message(&format!("warning: cannot tell whether this stream was restored: {error}"));
     });
     let text = text.ok()?;
-    let file: serde_json::Value = serde_json::from_str(&text).ok()?;
+    let file = bowline_types::json_value(&text).ok()?;
     file["records"].as_array().is_some_and(|records| !records.is_empty()).then_some(text)
 }
 

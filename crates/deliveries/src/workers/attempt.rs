@@ -5,6 +5,7 @@
 //! is held.
 
 mod gone;
+mod recovery;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use bowline_types::{EventId, TenantId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::recovery::mark_recovery_attempt;
 use super::call::CallAttempt;
 use super::causal::EventAppendingAttempt;
 use super::claimer::JobClaimer;
@@ -437,22 +439,6 @@ async fn release_probes(runner: &AttemptRunner, keys: [BreakerKey; 2]) {
     if let Err(error) = runner.breakers.return_probes(probes).await {
         tracing::warn!(component = "triggers", %error, "Failed to report deliveries to circuit breakers");
     }
-}
-
-/// Records the start of a job that may have crashed an earlier process, so that the job is dead-lettered if
-/// this process also crashes. The attempt must not begin unless this returns true.
-async fn mark_recovery_attempt(runner: &AttemptRunner, job: &PreparedJob) -> bool {
-    let marked = runner.context.jobs.mark_recovery_attempt(job.claimed.job_id, job.claimed.claim).await;
-    let (wait, reason) = match marked {
-        Ok(true) => return true,
-        Ok(false) => (Duration::ZERO, RequeueReason::Lost),
-        Err(error) => {
-            tracing::warn!(component = "triggers", %error, "Failed to start an unfinished job, retrying");
-            (BUSY_BACKOFF, RequeueReason::Busy)
-        }
-    };
-    runner.report(requeue(&job.claimed, wait, reason, runner.context.clock.now())).await;
-    false
 }
 
 async fn attempt(

@@ -194,7 +194,7 @@ async fn ingest_message(
     }
     let signed = async {
         admission?;
-        let draft = source.draft(message?, (signing_key, key_id(line, source, signing_key).await?), now);
+        let draft = source.draft(message?, signing_key, key_id(line, source, signing_key).await?, now);
         check_size(access, draft.payload.len())?;
         sign_envelope(draft, signing_key).map_err(|rejection| rejection_error(&rejection))
     };

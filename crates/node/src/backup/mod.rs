@@ -9,6 +9,7 @@ mod background;
 mod bucket;
 mod checkpoint_log;
 mod create;
+mod database_files;
 mod destination;
 mod error;
 mod files;

@@ -11,7 +11,6 @@
 
 use std::fmt;
 use std::fs;
-use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
@@ -24,6 +23,7 @@ use bowline_store::{
 use bowline_types::{Secret, Timestamp};
 
 use super::checkpoint_log::CheckpointLogRestoreFindings;
+use super::database_files::{TemporaryDatabaseFile, remove_database, remove_file};
 use super::destination::sync_folder;
 use super::files::unpack_subsystem_files;
 use super::keys::{KeyRestoreOutcome, install_key_files, read_keys};
@@ -468,34 +468,10 @@ fn install_staged_files(staged: Option<StagedRestoreFiles>) -> Result<Vec<Restor
     }
 }
 
-/// A temporary database file that is removed on drop unless it has been renamed into place. A killed restore
-/// leaves it behind, and the next one removes it.
-struct TemporaryDatabaseFile(PathBuf);
-
-impl Drop for TemporaryDatabaseFile {
-    fn drop(&mut self) {
-        drop(remove_database(&self.0));
-    }
-}
-
 fn reject_obstacle(obstacle: Option<RestoreObstacle>) -> Result<(), BackupError> {
     match obstacle {
         None => Ok(()),
         Some(RestoreObstacle::NotEmpty) => Err(BackupError::Occupied("the database is not empty".to_owned())),
         Some(in_use @ RestoreObstacle::NodesConnected(_)) => Err(BackupError::InUse(in_use)),
-    }
-}
-
-fn remove_database(path: &Path) -> Result<(), BackupError> {
-    remove_file(path)?;
-    sqlite_companion_paths(path).iter().try_for_each(|path| remove_file(path))
-}
-
-fn remove_file(path: &Path) -> Result<(), BackupError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(BackupError::Io { path: path.to_owned(), cause: error })
-        }
-        _ => Ok(()),
     }
 }

@@ -153,8 +153,8 @@ pub(super) async fn read_file(
     let mut size = 0_u64;
     let mut unpacked_size = 0_u64;
     let mut decoder = GzDecoder::new(Vec::new());
-    let mut decryption =
-        meter.identities.as_ref().filter(|_| file.is_encrypted()).map(AgeIdentities::start_decryption);
+    let identities = if file.is_encrypted() { meter.identities.as_ref() } else { None };
+    let mut decryption = identities.map(AgeIdentities::start_decryption);
     let mut is_complete = false;
     while !is_complete {
         let compressed = if let Some(piece) = pieces.try_next().await? {

@@ -254,6 +254,11 @@ pub(super) fn variable_warnings(source: &dyn VariableSource) -> Vec<String> {
     names.into_iter().filter_map(remark).collect()
 }
 
+/// The sequencer's seed, for commands that read no settings.
+pub(crate) fn sequencer_key_variable() -> Option<String> {
+    ProcessEnvironment.get("VES_SEQUENCER_SIGNING_KEY")
+}
+
 /// Whether uploads to a bucket carry checksums. The variable is that of Amazon's SDKs, for servers that reject them.
 pub(crate) fn sends_checksums() -> bool {
     !ProcessEnvironment

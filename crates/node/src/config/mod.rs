@@ -32,8 +32,8 @@ pub use self::accumen::{AccumenConfigLoadMetadata, AccumenOverrides};
 pub use self::backup::BackupConfig;
 #[cfg(feature = "agents")]
 pub use self::caxton::{CaxtonOverrides, SettingDrift, expand_variables, read_tables};
-pub(crate) use self::environment::sends_checksums;
 pub use self::environment::{EnvironmentVariableMapping, environment, unrecognized_variables};
+pub(crate) use self::environment::{sends_checksums, sequencer_key_variable};
 pub use self::load::ConfigError;
 pub use self::originals::{
     LegacySettingsStartupEffects, OriginalSettingsTable, original_tables, original_variables,

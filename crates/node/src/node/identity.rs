@@ -66,9 +66,11 @@ impl NodeIdentityCheck<'_> {
         }
 
         let mut replaced = Vec::new();
-        // A folder that has served this store keeps its key files, which may be successors of the restored ones.
-        let files = IRREPLACEABLE_KEY_FILES.into_iter().chain(REPLACEABLE_KEY_FILES);
-        for name in files.filter(|_| !first_start.is_known_store) {
+        for name in IRREPLACEABLE_KEY_FILES.into_iter().chain(REPLACEABLE_KEY_FILES) {
+            // A folder that has served this store keeps its key files, which may be successors of the restored ones.
+            if first_start.is_known_store {
+                break;
+            }
             let own = self.own_key(name)?;
             let usage = self.usage(name, own.as_deref()).await?;
             if usage == RecordedKeyUsage::Same {

@@ -311,7 +311,7 @@ impl std::fmt::Debug for NodeKeyring {
 pub fn local_sequencer_keys(data: &Path) -> Vec<bowline_ves::AgentPublicKey> {
     let path = data.join(crate::data::SEQUENCER_FILE);
     let configured =
-        std::env::var("VES_SEQUENCER_SIGNING_KEY").ok().and_then(|seed| SecretKey::parse_hex(&seed).ok());
+        crate::config::sequencer_key_variable().and_then(|seed| SecretKey::parse_hex(&seed).ok());
     let stored = read(&path).ok().flatten().and_then(|text| crate::data::sequencer_key_in(&text, &path).ok());
     let rotated = rotated_keys(data, NodeKeyKind::Sequencer).into_iter().map(SecretKey::from_seed);
     configured.into_iter().chain(stored).chain(rotated).map(|key| key.public()).collect()

@@ -87,7 +87,10 @@ impl Handle {
         let owners = EventTypeOwners::read(&self.0.dependencies.ports, tenant_id).await?;
         // An example stands for a genuine event, unless it names another signer.
         let has_signer = facts.get("source_agent_id").is_some();
-        if let Some(told) = owners.signer_problem(&facts).filter(|_| has_signer && !rule.chooses_signer()) {
+        if has_signer
+            && !rule.chooses_signer()
+            && let Some(told) = owners.signer_problem(&facts)
+        {
             scope.push(ScopeCheck { name: "signer", holds: false, told });
         }
         let would_fire = advance.fires && scope.iter().all(|check| check.holds);

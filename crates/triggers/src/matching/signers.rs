@@ -28,7 +28,10 @@ impl MatchingContext {
         facts: &EventFacts,
         passed: &mut StatelessMatchCandidates,
     ) -> Result<Option<String>, StoreError> {
-        let Some(tenant_id) = facts.tenant_id.filter(|_| !facts.is_node_event) else { return Ok(None) };
+        if facts.is_node_event {
+            return Ok(None);
+        }
+        let Some(tenant_id) = facts.tenant_id else { return Ok(None) };
         let Some(problem) = self.type_owners(tenant_id).await?.signer_problem(facts) else { return Ok(None) };
         let count = passed.rules.len() + passed.followed.len();
         passed.rules.retain(|rule| rule.unpack().chooses_signer());

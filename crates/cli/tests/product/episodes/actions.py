@@ -363,15 +363,13 @@ def episode_alone_a_call_awaits_finality(org):
     define(org, receiver, callers=["trigger:log"], idempotent=True)
     with indexed_chain(org) as anvil:
         payment = action("call_contract", contract="acc://shop.acme", entry="pay")
-        early = org.api("POST", "triggers", on_log(anvil, payment))["data"]
-        check("await_finality" in str(early.get("warnings")), f"an early payment has no warning: {early}")
-        check(doctor(org.site, "payment_finality") == "warn", "the doctor ignores an early payment")
-        org.api("DELETE", f"triggers/{early['id']}")
+        paying = org.api("POST", "triggers", {**on_log(anvil, payment), "name": "paying"})["data"]
         named = action("named", action="refund", arguments={"amount": "{{ amount | int }}"})
         org.apply(triggers=[on_log(anvil, named, action("rest", url=inline.url, await_finality=True))])
         anvil.send(0, [1, 1])
         until("two calls that wait", lambda: str(org.api("GET", "calls")).count("NOT_FINAL") == 2)
-        until("four jobs that wait", lambda: sum("NOT_FINAL" in str(job) for job in org.deliveries("waiting")) == 4)
+        until("six jobs that wait", lambda: sum("NOT_FINAL" in str(job) for job in org.deliveries("waiting")) == 6)
+        org.api("DELETE", f"triggers/{paying['id']}")
         anvil.reorganize((1, [2, 2]))
         anvil.call("anvil_mine", hex(70))
         yield

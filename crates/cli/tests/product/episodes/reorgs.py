@@ -92,7 +92,7 @@ def episode_alone_a_log_is_paid_once(org):
     first, second, third = ((account, [next(org.amounts), next(org.amounts)]) for account in range(3))
     org.must_pay |= {*first[1], *second[1], *third[1]}
     with indexed_chain(org) as anvil:
-        org.apply(triggers=[on_log(anvil, org.payment("{{ amount | int }}"))])
+        org.apply(triggers=[on_log(anvil, org.payment("{{ amount | int }}", await_finality=False))])
         org.site.back_up()
         anvil.send(*first)
         anvil.send(*second)
@@ -156,7 +156,7 @@ def episode_alone_nothing_starts_for_a_retracted_log(org):
         compensate = action("rest", url=undo.url, record_outcome=True)
         triggers = [
             on_log(anvil, review, action("rest", url=refusing.url)),
-            trigger("pay", "approval.approved", org.payment(next(org.amounts))),
+            trigger("pay", "approval.approved", org.payment(next(org.amounts), await_finality=False)),
             trigger("undo", "event.retracted", compensate, signed_by="node"),
             {**trigger("all", "", action("rest", url=wildcard.url)), "conditions": []},
         ]

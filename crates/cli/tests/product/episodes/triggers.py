@@ -262,8 +262,10 @@ def episode_alone_an_import_repeats_no_action(org):
     yield
     org.drain(4)
     cancelled = org.deliveries("cancelled")
-    found = [(job["event_id"], job["action_type"]) for job in cancelled]
-    check(found == [(imported, "start_approval")], f"exactly the imported event's action must be cancelled: {found}")
-    org.cli("deliveries", "retry", cancelled[0]["id"])
+    found = sorted((job["event_id"], job["action_type"]) for job in cancelled)
+    expected = [(imported, "rest"), (imported, "start_approval")]
+    check(found == expected, f"exactly the imported event's actions must be cancelled: {found}")
+    for job in cancelled:
+        org.cli("deliveries", "retry", job["id"])
     org.drain(4)
     check(len(org.deliveries("succeeded")) == 4, "an explicit retry runs the action")

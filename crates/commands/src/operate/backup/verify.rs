@@ -48,11 +48,10 @@ pub(super) async fn run(context: &CommandContext, options: Options) -> CommandRe
     let (destination, config) = options.destination.open(context)?;
     let scratch = BackupVerifyOptions {
         folder: options.scratch,
-        database: options
-            .scratch_database_url
-            .map(Secret::new)
-            .or(config.store.url)
-            .filter(|_| !options.files_only),
+        database: match options.files_only {
+            true => None,
+            false => options.scratch_database_url.map(Secret::new).or(config.store.url),
+        },
         data: config.data,
         identity_file: options.identity.or(config.backup.identity_file),
     };

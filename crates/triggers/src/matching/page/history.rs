@@ -26,10 +26,10 @@ impl ChainHistory {
         facts: &EventFacts,
     ) -> Result<bool, StoreError> {
         let age_secs = (event.receipt.sequenced_at.micros() / 1_000_000).saturating_sub(facts.happened_at);
-        let block = facts.get("block_number").and_then(Value::as_u64);
-        let Some(block) = block.filter(|_| facts.chain_id.is_some() && age_secs >= AGE_SECS_MIN) else {
+        if facts.chain_id.is_none() || age_secs < AGE_SECS_MIN {
             return Ok(false);
-        };
+        }
+        let Some(block) = facts.get("block_number").and_then(Value::as_u64) else { return Ok(false) };
         if self.last_block.is_none() {
             let name = chain_history_record(event.envelope.stream);
             let stored = shared_records::get(&context.store.engine(), &name).await?;
