@@ -172,7 +172,11 @@ export const workflow = actorPage({
           <Field label="Due after (days)" name="slaDays" value={first.slaDays} {...DAYS} />
           <Field label="Escalate after (days)" name="escalationDays" value={first.escalationDays} {...DAYS} />
           <Field label="Other roles that may add documents" name="documentRoles" value={first.documentRoles?.join(", ")} />
-          <Checkbox label="One person cannot approve two tiers" name="distinctApprovers" checked={first.distinctApprovers} />
+          <Checkbox
+            label="One person cannot approve two tiers"
+            name="distinctApprovers"
+            checked={first.distinctApprovers ?? true}
+          />
           <Checkbox label="Decisions must be signed with a passkey" name="requirePasskey" checked={first.requirePasskey} />
           <Checkbox label="API decisions must name the version" name="requireVersion" checked={first.requireVersion} />
           <Checkbox label="Registered on the Casper chain" name="onChain" checked={first.onChain} />

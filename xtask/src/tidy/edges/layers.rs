@@ -259,7 +259,7 @@ pub(super) const LAYERS: &[CrateLayerRule] = &[
     CrateLayerRule {
         name: INBOUND,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, SUBSYSTEM, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, EVENT_LOG, CAUSATION, SUBSYSTEM, ROUTE_MACROS],
     },
     CrateLayerRule {
         name: CONSUMERS,

@@ -158,6 +158,7 @@ def episode_alone_restored_work_is_in_doubt_without_evidence(org):
     for file in node.data.glob("*.db*"):
         file.unlink()
     org.site.restore()
+    org.site.cli("rewind", "accept", "--yes")
     release_work(org)
     org.api("POST", "agents/latecomer/resume", {})
     for caller in ("trigger:pay", "agent:payer", "agent:relayed"):
