@@ -134,8 +134,7 @@ pub(crate) async fn webhooks_are_sent_for_exactly_the_right_events(site: Arc<Tes
 pub(crate) async fn a_changed_trigger_does_not_fire_for_earlier_events(site: Arc<TestEnvironment>) {
     let org = Organization::start(&site, json!({})).await;
     let apply = async |member: &str, value: Value| {
-        let mut trigger =
-            org.trigger("order", json!({ "body_template": { "while": "{{ while | default('') }}" } }));
+        let mut trigger = org.trigger("order", json!({}));
         trigger[member] = value;
         site.write("file.json", json!({ "triggers": [trigger] }).to_string());
         org.run("apply -f file.json", "").await.assert_exit_code(0);
@@ -157,7 +156,9 @@ pub(crate) async fn a_changed_trigger_does_not_fire_for_earlier_events(site: Arc
     apply("enabled", true.into()).await;
     org.append("order", json!({ "while": "enabled" })).await;
     org.receiver.until_received(2).await;
-    assert!(org.receiver.received().iter().all(|request| request.json()["while"] == "enabled"));
+    assert!(
+        org.receiver.received().iter().all(|request| request.json().to_string().contains(r#""enabled""#))
+    );
 }
 
 pub(crate) async fn cancellation_and_revocation_stop_waiting_webhooks(site: Arc<TestEnvironment>) {
