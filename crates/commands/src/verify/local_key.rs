@@ -9,7 +9,7 @@ use bowline_verify::{Error, ErrorCode, PinKind, Policy, Report};
 use bowline_ves::AgentPublicKey;
 use tempfile::NamedTempFile;
 
-/// The public keys in the local data folder. There are none if the user has pinned a sequencer key.
+/// The sequencer's public keys from the local data folder. Empty if the user has supplied a trusted sequencer key.
 pub(crate) struct LocalSequencerKeys {
     keys: Vec<AgentPublicKey>,
     data: PathBuf,

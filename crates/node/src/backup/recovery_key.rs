@@ -19,7 +19,7 @@ pub(crate) fn generate() -> String {
     Identity::generate().to_string().expose_secret().to_owned()
 }
 
-/// Returns the public half of the folder's recovery key, which is generated if there is none.
+/// Returns the public key for the data folder's recovery key, and generates the key pair if there is none.
 pub(super) fn public_key(data: &Path) -> Result<String, BackupError> {
     let path = data.join(DataFolder::RECOVERY_KEY_FILE);
     if !path.exists() {
